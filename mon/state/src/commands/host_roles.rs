@@ -51,6 +51,9 @@ struct Record {
     monitors: BTreeSet<String>,
     /// How often keys were revoked. An agent that has missed the loss of a role then fetches its keys again.
     revocations: u64,
+    /// The join named no roles, as programs before release 7 do. The host's first report then narrows the record.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    awaits_report: bool,
 }
 
 impl Record {
@@ -226,6 +229,7 @@ fn store(
     (host, enrolled): (&str, &[Enrolled]),
     before: Option<Record>,
     roles: &Roles,
+    awaits_report: bool,
 ) -> Result<Vec<EntityName>> {
     let roles: Roles = if roles.contains("mon") { ALL.into() } else { roles.clone() };
     let mut revoked = revoke_published(view, draft, host, &roles);
@@ -244,7 +248,7 @@ fn store(
         Some(before) => before.monitors,
         None => Report::planned(view, draft, host, STATUS_RECORD).unwrap_or_default().monitors(draft),
     };
-    let record = Record { roles: roles.into_iter().map(str::to_owned).collect(), monitors, revocations };
+    let record = Record { roles: roles.into_iter().map(str::to_owned).collect(), monitors, revocations, awaits_report };
     let (key, value) = (record_key(host, ALLOWED_RECORD), encode_json(&record));
     config_key::check_room(view, draft, &key, value.len())?;
     draft.set_key(key, Some(value));
@@ -263,7 +267,8 @@ pub(super) fn fix_at_join(view: &View<'_>, draft: &mut Draft, host: &str, list: 
         None => before.as_ref().map_or_else(|| available.clone(), |before| &before.known_roles() & &available),
     };
     check_available(view, host, &roles, &available)?;
-    store(view, draft, (host, &enrollment::enrolled(view, draft, host)?), before, &roles).map(drop)
+    let awaits_report = list.is_none() && before.as_ref().is_none_or(|before| before.awaits_report);
+    store(view, draft, (host, &enrollment::enrolled(view, draft, host)?), before, &roles, awaits_report).map(drop)
 }
 
 /// The roles that a managed host has chosen or is eligible for, and those that it still has to hand over.
@@ -277,16 +282,18 @@ fn reported_roles(view: &View<'_>, draft: &Draft, host: &str) -> Option<Roles> {
     Some(all_but_monitor().into_iter().filter(|role| names.contains(*role)).collect())
 }
 
-/// Fixes the roles of a host that has no record when it reports, such as one whose key an administrator has enrolled.
+/// Fixes the roles of a host at its first report, if its join named none or an administrator has enrolled its key.
 pub(super) fn fix_at_report(view: &View<'_>, draft: &mut Draft, key: &str) -> Result<()> {
     let Some(host) = enrollment::host_of_key(view.asker).filter(|host| key == record_key(host, STATUS_RECORD)) else {
         return Ok(());
     };
+    let before = Record::planned(view, draft, host);
     if draft.map().daemons_support(Release::SEVENTH)
-        && draft.key(view.state, &record_key(host, ALLOWED_RECORD)).is_none()
-        && let Some(roles) = reported_roles(view, draft, host)
+        && before.as_ref().is_none_or(|before| before.awaits_report)
+        && let Some(reported) = reported_roles(view, draft, host)
     {
-        store(view, draft, (host, &enrollment::enrolled(view, draft, host)?), None, &roles)?;
+        let roles = &reported & &before.as_ref().map_or_else(|| ALL.into(), Record::known_roles);
+        store(view, draft, (host, &enrollment::enrolled(view, draft, host)?), before, &roles, false)?;
     }
     Ok(())
 }
@@ -304,7 +311,7 @@ pub(super) fn fix_at_gate(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         let has_joined = enrolled.iter().any(|(name, it)| *name == host_entity(host) && is_token(&it.creator));
         let present = || enrolled.iter().filter_map(|(name, _)| role_of(name)).collect();
         match reported_roles(view, draft, host).or_else(|| (has_joined && !is_managed).then(present)) {
-            Some(roles) => drop(store(view, draft, (host, enrolled), None, &roles)?),
+            Some(roles) => drop(store(view, draft, (host, enrolled), None, &roles, false)?),
             None => drop(entities::remove_value(view.state, draft, record_key(host, ALLOWED_RECORD))),
         }
     }
@@ -327,7 +334,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     if !may_set && *view.asker != host_entity(host) {
         roles.extend(before.as_ref().map_or_else(all_but_monitor, Record::known_roles));
     }
-    let revoked = store(view, draft, (host, &enrolled), before, &roles)?;
+    let revoked = store(view, draft, (host, &enrolled), before, &roles, false)?;
     let managers = &draft.map().managers;
     let is_revoked = |name: &String| revoked.contains(&EntityName::new(EntityKind::Mgr, name.clone()));
     if managers.active.as_ref().is_some_and(|active| is_revoked(&active.name))

@@ -92,6 +92,26 @@ fn a_host_with_only_osds_cannot_read_the_backup_passphrase() {
 }
 
 #[test]
+fn the_first_report_narrows_the_join_of_an_earlier_program() {
+    let mut rig = cluster(Release::SEVENTH);
+    let (plain, narrow, monitor) = (token(&mut rig, ""), token(&mut rig, "--role s3"), token(&mut rig, "--monitor"));
+    for (name, token, status, roles) in [
+        ("a", &plain, json!({ "roles": [] }), json!([])),
+        ("b", &plain, json!({}), json!(["mds", "mgr", "s3"])),
+        ("c", &narrow, json!({ "has_cluster_key": true }), json!(["s3"])),
+        ("d", &monitor, json!({ "roles": ["nbd"] }), json!(["nbd"])),
+        ("e", &monitor, json!({ "has_cluster_key": true }), json!(["mds", "mgr", "mon", "nbd", "nfs", "s3"])),
+    ] {
+        let host = join(&mut rig, token, name, "");
+        assert_eq!(record(&rig, name)["awaits_report"], true);
+        for status in [status, json!({ "roles": ["nfs"] })] {
+            report(&mut rig, &host, &status);
+            assert_eq!(record(&rig, name), json!({ "roles": roles, "revocations": 0 }), "{name}");
+        }
+    }
+}
+
+#[test]
 fn a_narrowed_token_gives_only_its_roles() {
     let mut rig = cluster(Release::SEVENTH);
     let narrow = token(&mut rig, "--role s3,nbd");
