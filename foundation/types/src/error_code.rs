@@ -74,6 +74,8 @@ codes! {
     /// A write was sent again after an outage, and its PG no longer has the result. The write has taken effect once or
     /// not at all, and will not take effect later.
     OutcomeUnknown = "outcome_unknown", Retry;
+    /// The source of a mirror has returned to an earlier state than its peer has.
+    Diverged = "diverged", Exists;
 }
 
 impl fmt::Display for ErrorCode {

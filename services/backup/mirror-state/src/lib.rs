@@ -25,5 +25,5 @@ mod sent;
 mod simulation;
 
 pub use history::{SNAPSHOT_PREFIX, snapshot_time_ms};
-pub use machine::{Action, DIVERGENCE, Machine, Operation, Step};
+pub use machine::{Action, Machine, Operation, Step};
 pub use replica::{Checkpoint, Replica, Role};

@@ -6,9 +6,6 @@ use types::{Error, ErrorCode, Result};
 
 use crate::{Checkpoint, Replica, history::DEMOTED_SUFFIX, key};
 
-/// The code of every error about a source that has returned to an earlier state than its peer has.
-pub const DIVERGENCE: ErrorCode = ErrorCode::VersionTooOld;
-
 /// What an operator or a job requests for the local replica.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -360,7 +357,7 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
         return Ok(true);
     } else if source.is_reverted_for(target)? {
         return Err(Error::coded(
-            DIVERGENCE,
+            ErrorCode::Diverged,
             format!(
                 "{source} has returned to an earlier state, and the peer has later writes; on the peer, keep them with \
              `ika mirror promote --force`, or discard them with `ika mirror resync`"

@@ -6,10 +6,10 @@ use std::{
 };
 
 use async_trait::async_trait;
-use client::{ClientId, Cluster, Config, Error, ErrorKind, Options, Result, mds::FsMap};
+use client::{ClientId, Cluster, Config, Error, ErrorCode, ErrorKind, Options, Result, mds::FsMap};
 use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
-use mirror_state::{DIVERGENCE, Replica};
+use mirror_state::Replica;
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, Release};
 
@@ -275,7 +275,7 @@ impl Kind for MirrorJob {
                 return run.save_checkpoint(&checkpoint).await.and(Err(in_remote(error)));
             }
         };
-        let is_divergence = |error: &Error| error.code() == Some(DIVERGENCE);
+        let is_divergence = |error: &Error| error.code() == Some(ErrorCode::Diverged);
         failures.sort_by_key(|(_, error)| !is_divergence(error));
         let parts = failures.iter().take(ERRORS_MAX).filter(|(_, error)| is_divergence(error)).map(|(part, _)| part);
         let whole = outcome.as_ref().is_err_and(is_divergence).then_some(&spec.source);

@@ -8,10 +8,10 @@ use std::{
 
 use block::{INCOMPLETE_SUFFIX, Image, ImageEntry, ImageSpec, Images, OpenOptions, SnapshotKind};
 use block_transfer::mirror::{self, Divergence};
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use futures::{FutureExt, StreamExt, stream};
 use jobs::Meter;
-use mirror_state::{DIVERGENCE, Replica, Role, key};
+use mirror_state::{Replica, Role, key};
 
 use crate::{Resource, attributes, pairs::Pairs};
 
@@ -117,7 +117,7 @@ fn is_given_up(replica: &Replica) -> bool {
 
 fn no_record_of(copy: &Member) -> Error {
     Error::coded(
-        DIVERGENCE,
+        ErrorCode::Diverged,
         format!(
             "the pool has no record of the peer's image `{}`, as after a return to an earlier state; on the peer, keep \
          the image with `ika mirror promote --force`, or move it to the trash with `ika mirror resync`",

@@ -2,11 +2,10 @@
 
 use block::{CreateOptions, Images, OpenOptions};
 use block_transfer::mirror;
-use client::{Cluster, ErrorKind, Result};
+use client::{Cluster, ErrorCode, ErrorKind, Result};
 use filesystem::{Credentials, FileSystem, MountOptions};
 use jobs::Meter;
 use mds::MdsSettings;
-use mirror_state::DIVERGENCE;
 use nix::libc::{O_RDONLY, O_WRONLY};
 use tests_kit::{count, for_each_seed};
 use types::{Seed, SeededRandom};
@@ -77,7 +76,7 @@ impl Site {
         let pool = PoolSync::open((&self.cluster, "vms"), (&peer.cluster, "vms"), None, &meter).await?;
         Box::pin(pool.run(&mut failures)).await?;
         file_system::sync((&self.cluster, "home"), (&peer.cluster, "home"), (None, &meter), &mut failures).await?;
-        assert!(failures.iter().all(|(_, error)| error.code() == Some(DIVERGENCE)), "{failures:?}");
+        assert!(failures.iter().all(|(_, error)| error.code() == Some(ErrorCode::Diverged)), "{failures:?}");
         Ok(failures.into_iter().map(|(resource, _)| resource.to_string()).collect())
     }
 

@@ -1,9 +1,9 @@
 //! Brings the secondary image up to date with the primary.
 
 use block::{CreateOptions, DiffOptions, Image, Images};
-use client::Result;
+use client::{ErrorCode, Result};
 use futures::{FutureExt, future::BoxFuture};
-use mirror_state::{Action, DIVERGENCE, Machine, Operation, Step, key};
+use mirror_state::{Action, Machine, Operation, Step, key};
 use platform::random_number;
 
 use super::{copier::Copier, enable, state, user_snapshots};
@@ -88,7 +88,7 @@ pub async fn sync_throttled<'a>(
     let (source, target) = (state::replica(primary).await?, state::replica(secondary).await?);
     if let Err(error) = Machine::check(operation, &source, Some(&target)) {
         // The status has no job to ask if a command sends the image.
-        if error.code() == Some(DIVERGENCE) && !source.has(key::DIVERGED) {
+        if error.code() == Some(ErrorCode::Diverged) && !source.has(key::DIVERGED) {
             primary.metadata_set(key::DIVERGED, "").await.map_err(|failure| failure.context(&error))?;
         }
         return Err(error);
