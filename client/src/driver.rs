@@ -165,6 +165,10 @@ impl Driver {
         self.enter(|state| state.table.set_direct_reads(is_enabled.then_some(DIRECT_READ_BYTES_MIN)));
     }
 
+    pub fn has_other_history(&self) -> bool {
+        self.lock().as_ref().is_some_and(|state| state.is_fenced)
+    }
+
     pub fn set_cut_off(&self, is_cut_off: bool) {
         self.enter(|state| {
             if std::mem::replace(&mut state.is_cut_off, is_cut_off) && !is_cut_off {

@@ -45,10 +45,12 @@ impl Cluster {
     /// A fence of the child affects only the child. A fence of the id that the monitors assigned to the connection
     /// covers all its children, present and future.
     ///
-    /// Until `require_osd_release` is 4, and after 8,388,607 children, the result is an independent connection as from
+    /// Until `require_osd_release` is 4, after 8,388,607 children, and if the cluster
+    /// [has another history](Self::has_other_history), the result is an independent connection as from
     /// [`connect_again`](Self::connect_again).
     pub async fn child(&self) -> Result<Self> {
         if self.map().daemons_support(Release::FOURTH)
+            && !self.has_other_history()
             && let Some(child) = self.next_child()
         {
             return Ok(child);
@@ -120,8 +122,15 @@ impl Cluster {
         Epoch(self.barrier().load(Ordering::Relaxed))
     }
 
-    /// Whether the newest map that this connection has received lists it, or its parent, on the blocklist.
+    /// Whether the newest map that this connection has received lists it, or its parent, on the blocklist, or
+    /// [belongs to another history](Self::has_other_history).
     pub fn is_blocklisted(&self) -> bool {
-        self.map().is_blocklisted(self.client_id())
+        self.map().is_blocklisted(self.client_id()) || self.has_other_history()
+    }
+
+    /// Whether the cluster has returned to a state that does not know this connection, for example from a snapshot of
+    /// its machine. The connection then counts as fenced.
+    pub fn has_other_history(&self) -> bool {
+        self.submitter().driver.has_other_history()
     }
 }

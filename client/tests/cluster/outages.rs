@@ -94,7 +94,9 @@ async fn a_client_is_fenced_when_the_cluster_returns_to_an_earlier_state() {
     for outcome in [waiting, object.write_full("x").await] {
         assert_eq!(outcome.unwrap_err().code(), Some(ErrorCode::Blocklisted));
     }
-    let found = new.pool("demo").await.unwrap().object("stale").stat().await;
+    assert!(pool.cluster().is_blocklisted());
+    let successor = pool.cluster().child().await.unwrap();
+    let found = successor.pool("demo").await.unwrap().object("stale").stat().await;
     assert_eq!(found.unwrap_err().kind, client::ErrorKind::NotFound);
 }
 

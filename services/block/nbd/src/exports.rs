@@ -68,6 +68,11 @@ impl Exports {
         Self { cluster, is_read_only, writable: Mutex::default(), open_tokens: watch::Sender::new(()) }
     }
 
+    /// The server's connection, or a new one if the cluster no longer knows it.
+    async fn cluster(&self) -> Result<Cluster> {
+        if self.cluster.has_other_history() { self.cluster.connect_again().await } else { Ok(self.cluster.clone()) }
+    }
+
     /// Opens an export: read-only if it is a snapshot, or if the server or its key may not write.
     ///
     /// The name is resolved for every connection, because an open image can be renamed and its name reused.
@@ -77,10 +82,11 @@ impl Exports {
         }
         let spec: ImageSpec = name.parse()?;
         let options = OpenOptions { read_only: self.is_read_only, ..OpenOptions::default() };
-        let mut image = Image::open(&self.cluster, &spec, &options).await?;
+        let cluster = self.cluster().await?;
+        let mut image = Image::open(&cluster, &spec, &options).await?;
         if !image.is_read_only() && !image.has_write_permission().await? {
             image.close().await?;
-            image = Image::open(&self.cluster, &spec, &OpenOptions::read_only()).await?;
+            image = Image::open(&cluster, &spec, &OpenOptions::read_only()).await?;
         }
         let key = (spec.pool, image.id().to_owned());
         let (health, guard) = (RequestHealth::start(&image), FreezeGuard::new(&image, FREEZE_MAX));
@@ -101,12 +107,13 @@ impl Exports {
     /// The names of all images in the pools and namespaces that the server's key may read.
     pub async fn list(&self) -> Result<Vec<String>> {
         let mut names = Vec::new();
-        let map = self.cluster.refresh_map().await?;
+        let cluster = self.cluster().await?;
+        let map = cluster.refresh_map().await?;
         for pool in map.pools.values() {
-            let Some(default) = visible(Images::new(&self.cluster, &pool.name, "").await)? else { continue };
+            let Some(default) = visible(Images::new(&cluster, &pool.name, "").await)? else { continue };
             let namespaces = visible(default.namespace_list().await)?.unwrap_or_default();
             for namespace in std::iter::once(String::new()).chain(namespaces) {
-                let listed = async { Images::new(&self.cluster, &pool.name, &namespace).await?.list().await };
+                let listed = async { Images::new(&cluster, &pool.name, &namespace).await?.list().await };
                 for entry in visible(listed.await)?.unwrap_or_default() {
                     let (pool, namespace) = (pool.name.clone(), namespace.clone());
                     names.push(ImageSpec { pool, namespace, image: entry.name, snapshot: None }.to_string());
