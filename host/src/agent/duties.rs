@@ -123,6 +123,8 @@ impl Agent {
         let restarts = if folder.managed().is_some() { Restarts::On } else { Restarts::Off };
         check_not_a_copy(&folder)?;
         let _lock = lock_agent(folder.path()).await?;
+        // After an upgrade, no command may ever open the directory again.
+        platform::private_file::restrict(&folder.path().join("log"));
         if restarts == Restarts::Off {
             fs::create_dir_all(folder.path().join(AGENT_DIRECTORY)).context("create the directory `agent`")?;
         }
