@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, DashboardRole, DashboardUser, ErrorKind, PasswordHash};
 use s3::{Administration, GivenKey};
 
-use crate::local_cluster::row;
+use crate::local_cluster::{row, say};
 
 pub(super) const S3_USER: &str = "root";
 /// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
@@ -52,7 +52,14 @@ impl Credentials {
         let existing = s3.active_key(&self.name).await?;
         let is_current = existing.is_some_and(|key| key.user == S3_USER && key.secret == self.password);
         if is_current && previous.as_ref() == Some(&self.name) {
-            return s3.hide_root_secret(&self.name).await.context("move the root user's secret to the monitors");
+            return match s3.hide_root_secret(&self.name).await {
+                // The operator needs the gateway to free space.
+                Err(error) if error.kind == ErrorKind::Full && users.key(&self.name).await?.is_some() => {
+                    say(&format!("warning: the root user's secret stays in the pools until a later start: {error}"));
+                    Ok(())
+                }
+                outcome => outcome.context("move the root user's secret to the monitors"),
+            };
         }
         // Inactive keys and those of IAM users count too. Their holder must not become an administrator.
         let holder = s3.access_keys().await?.into_iter().find(|key| key.access_key == self.name);
