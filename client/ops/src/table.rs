@@ -306,6 +306,10 @@ impl Table {
                 return self.handle_forgotten(now, from, sequence, unknown, actions);
             }
             // Also from a former primary: what it answered was true before its interval ended.
+            if !self.accept_result(from, sequence) {
+                return;
+            }
+            let operation = self.operations.get(sequence).expect("found above, and none is removed here");
             let lane = operation.lane;
             match reply.outcome {
                 Ok(success) if referral_of(&operation.submission, &success).is_some() => {

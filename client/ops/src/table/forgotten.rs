@@ -39,12 +39,35 @@ impl Table {
         }
         self.pump_lane(now, lane, actions);
     }
+
+    /// Whether a result from this OSD may end the operation. Once a write has ended, it cannot follow a second run of
+    /// an earlier write, which would overwrite it.
+    pub(super) fn accept_result(&mut self, from: OsdId, sequence: u64) -> bool {
+        let operation = self.operations.get(sequence).expect("the caller has found it");
+        let earlier = self.operations.lane(operation.lane).take_while(|(earlier, _)| *earlier < sequence);
+        let may_repeat = |earlier: &Operation| earlier.is_write && repeats_if_forgotten(earlier);
+        let overtaken = earlier.filter(|(_, earlier)| operation.is_write && may_repeat(earlier));
+        let overtaken: Vec<u64> = overtaken.map(|(earlier, _)| earlier).collect();
+        // The write is sent again behind the earlier ones, so another result will arrive.
+        if !overtaken.is_empty() && !matches!(operation.stage, Stage::Sent { to, .. } if to == from) {
+            return false;
+        }
+        for earlier in overtaken {
+            let flags = &mut self.operations.get_mut(earlier).expect("lanes hold open operations").submission.flags;
+            *flags = flags.without(OpFlags::REPEAT_FORGOTTEN);
+        }
+        true
+    }
+}
+
+fn repeats_if_forgotten(operation: &Operation) -> bool {
+    operation.submission.flags.contains(OpFlags::REPEAT_FORGOTTEN)
 }
 
 fn may_run_twice(operation: &Operation) -> bool {
     let is_of_a_watch = |step: &SubOp| matches!(step, SubOp::Watch { .. } | SubOp::Unwatch { .. });
     !operation.is_write
         || !operation.was_sent()
-        || operation.submission.flags.contains(OpFlags::REPEAT_FORGOTTEN)
+        || repeats_if_forgotten(operation)
         || operation.submission.ops.iter().all(is_of_a_watch)
 }

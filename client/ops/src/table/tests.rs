@@ -13,6 +13,7 @@ use wire::{OpFlags, SnapshotContext, StepSet, SubOp, SubOpResult};
 use super::*;
 
 mod direct_reads;
+mod forgotten;
 
 const POOL: PoolId = PoolId(1);
 const PG_NUM: u32 = 2;
