@@ -229,3 +229,27 @@ pub(crate) async fn lock_agent(data: &Path) -> Result<File> {
         }
     }
 }
+
+#[cfg(test)]
+#[tokio::test]
+async fn an_agent_makes_the_logs_of_an_earlier_release_private() -> Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+
+    let (place, listen) = (tempfile::tempdir()?, std::net::Ipv4Addr::LOCALHOST.into());
+    let topology = crate::directory::folder::Topology {
+        mons: 1,
+        osds: 1,
+        hosts: 1,
+        osd_size_bytes: 1 << 30,
+        listen,
+        s3: None,
+        nbd: None,
+        dashboard: None,
+    };
+    drop(Folder::open_or_make(place.path(), &topology)?);
+    let logs = place.path().join("log");
+    fs::set_permissions(&logs, fs::Permissions::from_mode(0o755))?;
+    Agent::new(place.path(), Path::new("/nonexistent")).run(|| {}, async {}).await?;
+    assert_eq!(fs::metadata(&logs)?.permissions().mode() & 0o777, 0o700);
+    Ok(())
+}

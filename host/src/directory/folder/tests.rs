@@ -28,19 +28,6 @@ fn a_directory_with_only_the_records_of_stopped_daemons_is_empty() -> Result<()>
     Ok(())
 }
 
-#[tokio::test]
-async fn an_agent_makes_the_logs_of_an_earlier_release_private() -> Result<()> {
-    use std::os::unix::fs::PermissionsExt;
-
-    let place = tempfile::tempdir()?;
-    drop(Folder::open_or_make(place.path(), &TOPOLOGY)?);
-    let logs = place.path().join("log");
-    fs::set_permissions(&logs, fs::Permissions::from_mode(0o755))?;
-    crate::hosts::Agent::new(place.path(), Path::new("/nonexistent")).run(|| {}, async {}).await?;
-    assert_eq!(fs::metadata(&logs)?.permissions().mode() & 0o777, 0o700);
-    Ok(())
-}
-
 #[test]
 fn a_folder_is_made_once_and_found_again() {
     let place = tempfile::tempdir().expect("a temporary folder");
