@@ -2,9 +2,9 @@
 //! exchange two names.
 //!
 //! ```text
-//! 1. DB.salvage-N  →  DB.salvaged     the copy is complete
-//! 2. DB            →  DB.salvage-N    the salvage takes effect
-//! 3. DB.salvaged   →  DB
+//! 1. DB.salvage-N         →  DB.salvage-incoming    the copy is complete
+//! 2. DB                   →  DB.salvage-N           the salvage takes effect
+//! 3. DB.salvage-incoming  →  DB
 //! ```
 //!
 //! Each opening of the store calls [`settle`]. It completes a replacement that has taken step 2, and undoes any other.
@@ -20,8 +20,9 @@ use types::{Error, Result};
 /// As many as the kernel follows.
 const LINKS_MAX: usize = 40;
 
+/// [`settle`] may remove this directory, so its name is none that an operator would give a copy.
 fn waiting_copy(db: &Path) -> PathBuf {
-    db.with_added_extension("salvaged")
+    db.with_added_extension("salvage-incoming")
 }
 
 fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
