@@ -360,7 +360,7 @@ fn check_divergence(source: &Replica, target: &Replica, resync: bool) -> Result<
             ErrorCode::Diverged,
             format!(
                 "{source} has returned to an earlier state, and the peer has later writes; on the peer, keep them with \
-             `ika mirror promote --force`, or discard them with `ika mirror resync`"
+                 `ika mirror promote RESOURCE --force`, or discard them with `ika mirror resync RESOURCE`"
             ),
         ));
     } else {

@@ -120,7 +120,8 @@ fn no_record_of(copy: &Member) -> Error {
         ErrorCode::Diverged,
         format!(
             "the pool has no record of the peer's image `{}`, as after a return to an earlier state; on the peer, keep \
-         the image with `ika mirror promote --force`, or move it to the trash with `ika mirror resync`",
+         the image with `ika mirror promote RESOURCE --force`, or move it to the trash with \
+         `ika mirror resync RESOURCE`",
             copy.spec
         ),
     )
