@@ -166,7 +166,8 @@ impl Site {
 
     async fn put_user_policy(&self, key: &UserKey, user: &str, statement: Value) {
         let policy = json!({ "Version": "2012-10-17", "Statement": statement }).to_string();
-        let query = [("Action", "PutUserPolicy"), ("UserName", user), ("PolicyName", "own"), ("PolicyDocument", &policy)];
+        let query =
+            [("Action", "PutUserPolicy"), ("UserName", user), ("PolicyName", "own"), ("PolicyDocument", &policy)];
         let signer = Signer::new(&key.access, &key.secret, self.cluster.time().await.unwrap().now_ms()).unwrap();
         let target = signer.presign("iam", "localhost", &RawRequest { query: &query, ..RawRequest::default() }, 60);
         let request = hyper::Request::builder().uri(target).header("host", "localhost").body(Bytes::new()).unwrap();
@@ -213,7 +214,10 @@ impl Site {
         let policy = json!({ "Statement": {
             "Effect": "Deny", "Principal": "*", "Action": "s3:RestoreObject", "Resource": format!("arn:aws:s3:::{account}/*"),
         }});
-        let query = match route.rsplit_once("/v1/s3/").map(|(method, rest)| (method, rest.trim_start_matches("buckets/{bucket}"))) {
+        let query = match route
+            .rsplit_once("/v1/s3/")
+            .map(|(method, rest)| (method, rest.trim_start_matches("buckets/{bucket}")))
+        {
             Some(("POST ", "buckets")) => "bucket=new".to_owned(),
             Some(("POST ", "bucket-keys")) => format!("bucket={account}"),
             Some((_, "/object" | "/uploads")) => "key=file".to_owned(),
@@ -286,22 +290,34 @@ async fn each_user_has_exactly_the_permissions_of_the_table() {
             for (user, session) in &sessions {
                 let account = if *user == "denied" { "denied" } else { "owner" };
                 let access_key = match route.split_once("/{access_key}") {
-                    Some((kind, _)) if kind.ends_with("/bucket-keys") => site.bucket_key(account, &format!("of-{user}")).await.access,
+                    Some((kind, _)) if kind.ends_with("/bucket-keys") => {
+                        site.bucket_key(account, &format!("of-{user}")).await.access
+                    }
                     Some(_) => site.s3.users().create_key(account).await.unwrap().access,
                     None => String::new(),
                 };
                 let reply = site.call(session, route, account, &access_key).await;
                 if is_refused(route, &reply) == allowed.contains(user) || reply.status == 500 {
-                    wrong.push(format!("{route} as {user}: {} {}", reply.status, reply.text.lines().last().unwrap_or_default()));
+                    wrong.push(format!(
+                        "{route} as {user}: {} {}",
+                        reply.status,
+                        reply.text.lines().last().unwrap_or_default()
+                    ));
                 }
             }
         }
         assert!(wrong.is_empty(), "the table differs from the manager:\n{}", wrong.join("\n"));
 
         // The calls above have left the names of objects and keys in the audit log.
-        for (user, sees_audit) in [("admin", true), ("oidc-admin", true), ("read-only", false), ("oidc-read-only", false)] {
+        for (user, sees_audit) in
+            [("admin", true), ("oidc-admin", true), ("read-only", false), ("oidc-read-only", false)]
+        {
             let log = site.send(&sessions[user], "GET /v1/log?num=1000", "").await.text;
-            assert_eq!([log.contains("file"), log.contains("(key "), log.contains("active")], [sees_audit, sees_audit, true], "{log}");
+            assert_eq!(
+                [log.contains("file"), log.contains("(key "), log.contains("active")],
+                [sees_audit, sees_audit, true],
+                "{log}"
+            );
         }
     })
     .await;
@@ -323,9 +339,11 @@ async fn policies_see_the_address_and_the_transport_of_the_browser() {
                 (&admin, "POST /v1/s3/buckets?bucket=new&owner=owner"),
                 (&owner, "POST /v1/s3/bucket-keys?bucket=owner"),
             ] {
-                for (address, protocol, is_allowed) in
-                    [("192.0.2.1", "http", false), ("192.0.2.1, 10.0.0.1", "https", false), ("192.0.2.1", "https", behind_proxy)]
-                {
+                for (address, protocol, is_allowed) in [
+                    ("192.0.2.1", "http", false),
+                    ("192.0.2.1, 10.0.0.1", "https", false),
+                    ("192.0.2.1", "https", behind_proxy),
+                ] {
                     let headers = format!("{session}x-forwarded-for: {address}\r\nx-forwarded-proto: {protocol}\r\n");
                     let reply = site.send(&headers, route, "").await;
                     assert_eq!(reply.status, if is_allowed { 200 } else { 403 }, "{route} {protocol}: {}", reply.text);

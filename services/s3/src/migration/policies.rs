@@ -263,7 +263,9 @@ impl Translator<'_> {
             if exact.is_none() {
                 self.losses.insert(format!("the resource `{resource}`"));
             }
-            let Some(mut arn) = exact.or_else(|| self.may_widen(selection).then(|| widened(resource))) else { continue };
+            let Some(mut arn) = exact.or_else(|| self.may_widen(selection).then(|| widened(resource))) else {
+                continue;
+            };
             if self.dialect.is_minio() && arn == "*" {
                 arn.insert_str(0, S3_ARN);
             }
@@ -318,13 +320,21 @@ impl Translator<'_> {
         let resources = Some(self.resources(resources.as_ref().unwrap_or(&Selection::of("*")), principals.as_ref())?);
         let statement = |items, conditions| {
             let (principals, resources) = (principals.clone(), resources.clone());
-            Statement { allows: *allows, principals, actions: Selection { items, is_negated: false }, resources, conditions }
+            Statement {
+                allows: *allows,
+                principals,
+                actions: Selection { items, is_negated: false },
+                resources,
+                conditions,
+            }
         };
         let mut groups = BTreeMap::<_, Texts>::new();
         for action in actions {
             let base = statement([action.clone()].into(), BTreeSet::new());
             // The gateway refuses a Deny of an action on objects for a bucket, and the reverse. It has no effect.
-            let is_void = !allows && !self.dialect.accepts(&base) && self.dialect.accepts(&statement([EVERY_ACTION.to_owned()].into(), BTreeSet::new()));
+            let is_void = !allows
+                && !self.dialect.accepts(&base)
+                && self.dialect.accepts(&statement([EVERY_ACTION.to_owned()].into(), BTreeSet::new()));
             if !is_void && let Some(conditions) = self.conditions(&base, &action) {
                 groups.entry(conditions).or_default().insert(action);
             }

@@ -195,7 +195,11 @@ fn upgrade_under_load(commit: &str, variable: &str) -> Result<()> {
     let (attached, before) = (old.attach()?, local::running_daemons(&processes.folder));
     let mut library_clients = old.start_library_clients()?;
     let history = |client: &Client<'_>, function| {
-        if [RELEASE_5, RELEASE_6].contains(&commit) { client.run_history(function, &old.program).map(drop) } else { Ok(()) }
+        if [RELEASE_5, RELEASE_6].contains(&commit) {
+            client.run_history(function, &old.program).map(drop)
+        } else {
+            Ok(())
+        }
     };
     history(&old, "make_history")?;
 

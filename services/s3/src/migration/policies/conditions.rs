@@ -53,7 +53,8 @@ impl Condition {
 
     /// Fails if a statement with these conditions has no room for it, because JSON has each name once.
     pub fn add_to(self, all: &mut BTreeSet<Self>) -> bool {
-        let clashes = all.iter().any(|other| other.operator == self.operator && other.key == self.key && *other != self);
+        let clashes =
+            all.iter().any(|other| other.operator == self.operator && other.key == self.key && *other != self);
         all.insert(self);
         !clashes
     }

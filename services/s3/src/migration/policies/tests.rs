@@ -28,7 +28,10 @@ fn translated(dialect: Dialect<'_>, statement: &Value) -> Translated {
         }
         Policy::try_from(policy.to_string()).unwrap()
     };
-    Translated { bucket: BucketAccess { policy: text.map(for_everyone), ..BucketAccess::private("staff", "owner") }, losses }
+    Translated {
+        bucket: BucketAccess { policy: text.map(for_everyone), ..BucketAccess::private("staff", "owner") },
+        losses,
+    }
 }
 
 impl Translated {
@@ -145,7 +148,8 @@ fn a_bucket_policy_of_minio_opens_no_more_than_it_did() {
     let (dialect, anonymous) = (Dialect::MinioBucket("staff"), Caller::default());
     let listing = translated(dialect, &statement("Allow", "s3:ListBucket", OBJECTS, Value::Null));
     assert!(!listing.applies(&anonymous, "ListBucket", "", &[]));
-    let named = translated(dialect, &statement("Allow", "s3:GetObject", OBJECTS, json!({ "Principal": { "AWS": "ben" } })));
+    let named =
+        translated(dialect, &statement("Allow", "s3:GetObject", OBJECTS, json!({ "Principal": { "AWS": "ben" } })));
     assert!(named.bucket.policy.is_none() && named.losses.len() == 1);
     let unless = json!({ "Condition": { "StringNotEquals": { "aws:username": "boss" } } });
     let denial = translated(dialect, &statement("Deny", "s3:GetObject", OBJECTS, unless));
@@ -156,7 +160,8 @@ fn a_bucket_policy_of_minio_opens_no_more_than_it_did() {
 fn a_policy_of_radosgw_follows_its_users() {
     let accounts = Accounts { migrated: ["ben".to_owned()].into(), existing: ["eve".to_owned()].into() };
     let dialect = Dialect::Radosgw("staff", &accounts);
-    let users = json!({ "Principal": { "AWS": (["ben", "eve", "gone"].map(|name| format!("arn:aws:iam:::user/{name}"))) } });
+    let users =
+        json!({ "Principal": { "AWS": (["ben", "eve", "gone"].map(|name| format!("arn:aws:iam:::user/{name}"))) } });
     let by_name = json!({ "Condition": { "StringEquals": { "aws:username": "ben" } } });
     let unless_referred = json!({ "Condition": { "StringNotEquals": { "aws:Referer": "a" } } });
     for (effect, more, expected) in [
@@ -169,7 +174,8 @@ fn a_policy_of_radosgw_follows_its_users() {
         let found = ["ben", "eve"].map(|name| result.applies(&Caller::root(name), "GetObject", "k", &[]));
         assert_eq!(found, expected, "{effect} {more}");
     }
-    let exact = json!({ "Statement": statement("Deny", "s3:GetObject", OBJECTS, json!({ "Sid": "kept" })) }).to_string();
+    let exact =
+        json!({ "Statement": statement("Deny", "s3:GetObject", OBJECTS, json!({ "Sid": "kept" })) }).to_string();
     assert_eq!(translate(&exact, dialect).unwrap().text, Some(exact));
     dialect.check(&deny_everything("staff")).unwrap();
 }
