@@ -29,9 +29,7 @@ async fn check(s3: &Administration, bucket: &str, repairs: Repairs) -> Result<Ch
     };
     let (versions, left) = (report.versions, report.damaged_left);
     lines.push(format!("checked {versions} versions; {left} damaged ones are left; the counters are {counters}\n"));
-    let value = json!({
-        "bucket": bucket, "versions": versions, "damaged": damaged, "damaged_left": left, "counters": counters,
-    });
+    let value = json!({ "versions": versions, "damaged": damaged, "damaged_left": left, "counters": counters });
     Ok(Checked { lines, value, is_consistent: left == 0 && counters != "wrong" })
 }
 
@@ -50,18 +48,19 @@ pub(super) async fn all(s3: &Administration, repairs: Repairs, console: Console)
     let buckets = s3.all_bucket_names().await?;
     for (done, bucket) in buckets.iter().enumerate() {
         console.remark(&format!("checking bucket {} of {}: {bucket}", done + 1, buckets.len()));
-        let checked = match check(s3, bucket, repairs).await {
+        let mut checked = match check(s3, bucket, repairs).await {
             Ok(checked) => checked,
             Err(error) if error.kind == ErrorKind::NotFound && !s3.all_bucket_names().await?.contains(bucket) => {
                 continue;
             }
             Err(error) => Checked {
                 lines: vec![format!("cannot be checked: {error}\n")],
-                value: json!({ "bucket": bucket, "error": error.message }),
+                value: json!({ "error": error.message }),
                 is_consistent: false,
             },
         };
         text.extend(checked.lines.iter().map(|line| format!("{bucket}: {line}")));
+        checked.value["bucket"] = bucket.as_str().into();
         values.push(checked.value);
         failed.extend((!checked.is_consistent).then_some(bucket.as_str()));
     }
