@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use osd_state::Osd;
 use store::{ObjectStore, SpaceSample};
 use telemetry::clock::{boot_clock_now, instant_of};
-use types::{Epoch, Error, OsdId, PgRange, Release, Result, ShardedPgId, Time};
+use types::{Epoch, Error, ErrorKind, OsdId, PgRange, Release, Result, ShardedPgId, Time};
 use wire::{PgInfo, PgSpace, SpaceReport};
 
 use crate::{admin::Window, damage, monitors::Monitors};
@@ -80,6 +80,8 @@ impl Meter {
                 let begun = boot_clock_now();
                 match store.measure(&replica.range.begin(), &replica.range.end()) {
                     Ok(sample) => known.scan = sample.map(|sample| Scan { sample, pg_bytes: replica.info.bytes }),
+                    // The OSD is stopping.
+                    Err(error) if error.kind == ErrorKind::Closed => return,
                     Err(error) => tracing::warn!(pg = %id, %error, "cannot measure the space of a PG"),
                 }
                 self.paid_at = self.paid_at.max(begun) + boot_clock_now().since(begun) * TIME_SHARE;
