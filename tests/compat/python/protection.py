@@ -206,6 +206,8 @@ def check_suspend_and_chown(bucket):
     other.copy_object(Bucket=bucket, Key="copy", CopySource=f"{bucket}/shared")
     report = ika("bucket", "check", bucket, "--remove-damaged")
     assert report == {"versions": 3, "damaged": [], "damaged_left": 0, "counters": "right"}, report
+    reports = ika("bucket", "check", "--all")
+    assert {**report, "bucket": bucket} in reports, reports
 
 
 def check_gateway_key_reaches_class_pools(bucket):

@@ -150,6 +150,16 @@ async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_sa
     );
     expect(&cluster, 0, &["store", "fsck", &store, "--repair", "--accept-loss"])?;
     cluster.up().await?;
-    ensure!(is_index_readable()? && pool.object("other").read_all().await? == vec![7; 5000]);
-    wait_for_json(&cluster, &["health"], |health| !is_reported(health)).await
+    ensure!(pool.object("other").read_all().await? == vec![7; 5000]);
+    let is_lost = |health: &Value| health["checks"].get("PG_DATA_LOST").is_some();
+    wait_for_json(&cluster, &["health"], |health| !is_reported(health) && is_lost(health)).await?;
+
+    // The lost entries read as absent only once the operator has accepted that.
+    ensure!(!is_index_readable()?);
+    let remaining = pool.object("index").remaining_omap().await?;
+    ensure!(!remaining.is_empty() && !remaining.contains_key(&[30][..]));
+    ensure!(remaining.iter().all(|(key, value)| *value == values[usize::from(key[0])]));
+    expect(&cluster, 0, &["affected", "--forget-lost", "--yes-i-really-mean-it"])?;
+    ensure!(is_index_readable()?);
+    wait_for_json(&cluster, &["health"], |health| !is_lost(health)).await
 }
