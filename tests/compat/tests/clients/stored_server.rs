@@ -98,6 +98,21 @@ fn a_backup_of_an_aged_server_of_release_6_restores_it() -> Result<()> {
     opens_whole("stored_server::a_backup_of_an_aged_server_of_release_6_restores_it", &sample)
 }
 
+/// The content of [`RELEASE_6`], written above gate 7.
+const EARLY_RELEASE_7: Sample = Sample { archive: "stored/server-early-release-7.tar.xz", ..RELEASE_6 };
+
+#[test]
+fn a_server_of_early_release_7_opens_whole() -> Result<()> {
+    opens_whole("stored_server::a_server_of_early_release_7_opens_whole", &EARLY_RELEASE_7)
+}
+
+#[test]
+#[ignore = "restores a whole server: ./dev test --long"]
+fn a_backup_of_early_release_7_restores_a_server() -> Result<()> {
+    let sample = Sample { arguments: RESTORE, scripts: &[("python/stored_release_6.py", 8)], ..EARLY_RELEASE_7 };
+    opens_whole("stored_server::a_backup_of_early_release_7_restores_a_server", &sample)
+}
+
 /// The server has fixed ports and paths, so it gets network and mount namespaces of its own.
 fn opens_whole(test: &str, stored: &Sample) -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
