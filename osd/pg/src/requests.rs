@@ -100,6 +100,11 @@ impl RememberedRequests {
         self.gaps.cover(op)
     }
 
+    /// Whether the request is within the gap of its own client.
+    pub fn is_in_gap(&self, request: RequestId) -> bool {
+        self.gaps.contain(request)
+    }
+
     /// All answers, by request, and then the gaps.
     pub fn to_vec(&self) -> Vec<RequestOutcome> {
         self.outcomes.values().cloned().chain(self.gaps.encode()).collect()

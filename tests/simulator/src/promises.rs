@@ -173,7 +173,7 @@ pub(crate) fn judge(osds: &Osds, stage: &Stage, primary: OsdId, promise: &Promis
 fn judge_memory(osds: &Osds, osd: OsdId, group: &Pg, until: Epoch) {
     for (request, object) in osds.acknowledged(until).filter(|(_, object)| group.range().contains(object)) {
         assert!(
-            group.remembers(request),
+            group.remembers(request) || group.has_forgotten(request),
             "promise.remembered: {request} on {object} was acknowledged, but osd.{osd} has no record of it"
         );
     }

@@ -177,6 +177,11 @@ impl Pg {
         self.meta.known_outcome(request).is_some()
     }
 
+    /// Whether a retry of this request is refused, because the PG has dropped results of its client around it.
+    pub fn has_forgotten(&self, request: RequestId) -> bool {
+        self.meta.remembered().is_in_gap(request)
+    }
+
     /// Whether the object is in this member's missing set.
     pub fn is_missing(&self, object: &ObjectId) -> bool {
         self.meta.missing().contains(object)

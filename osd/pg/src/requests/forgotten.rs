@@ -90,11 +90,15 @@ impl Gaps {
     /// Whether the write may have run, given that the PG has no result of it.
     #[inline]
     pub fn cover(&self, op: &ClientOp) -> bool {
-        let is_within = |gap: &Gap| (gap.first..=gap.last).contains(&op.request.sequence);
         // A write gets a version of the epoch in which it was sent, or of a later one.
         let is_as_old = |gap: &Gap| op.retried_since().is_some_and(|since| since <= gap.version.epoch);
-        self.by_client.get(&op.request.client).is_some_and(is_within)
-            || self.by_client.get(&ANY_CLIENT).is_some_and(is_as_old)
+        self.contain(op.request) || self.by_client.get(&ANY_CLIENT).is_some_and(is_as_old)
+    }
+
+    /// Whether the request is within the gap of its own client.
+    #[inline]
+    pub fn contain(&self, request: RequestId) -> bool {
+        self.by_client.get(&request.client).is_some_and(|gap| (gap.first..=gap.last).contains(&request.sequence))
     }
 
     pub fn encode(&self) -> impl Iterator<Item = RequestOutcome> {
