@@ -159,7 +159,7 @@ async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_sa
     let remaining = pool.object("index").remaining_omap().await?;
     ensure!(!remaining.is_empty() && !remaining.contains_key(&[30][..]));
     ensure!(remaining.iter().all(|(key, value)| *value == values[usize::from(key[0])]));
-    expect(&cluster, 0, &["affected", "--forget-lost", "--yes-i-really-mean-it"])?;
-    ensure!(is_index_readable()?);
+    let accepted = cluster.ika(&["affected", "--forget-lost", "--yes-i-really-mean-it"])?;
+    ensure!(accepted.status.success() && is_index_readable()?, "{accepted:?}");
     wait_for_json(&cluster, &["health"], |health| !is_lost(health)).await
 }
