@@ -33,5 +33,6 @@ pub use iam::{
 };
 pub use numbers::{account_in, is_account_number, with_account};
 pub use operations::{Operation, Scope, s3_actions};
+pub use pattern::covers_action;
 pub use policy::{Policy, PolicyKind, PrincipalIds};
 pub use xml::{element, root_element, text_element};

@@ -21,6 +21,11 @@ enum Symbol {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Pattern(Vec<Token>);
 
+/// Whether a pattern such as `s3:Get*` covers an action. The names of actions ignore case.
+pub fn covers_action(pattern: &str, action: &str) -> bool {
+    Pattern::plain(&pattern.to_ascii_lowercase()).matches(&action.to_ascii_lowercase(), &Context::default())
+}
+
 impl Pattern {
     /// With wildcards and without variables.
     pub fn plain(text: &str) -> Self {

@@ -1,6 +1,6 @@
 //! Which of the gateway's actions a statement of another server covers.
 
-use s3_policy::s3_actions;
+use s3_policy::{covers_action, s3_actions};
 
 use super::{Dialect, EVERY_ACTION, Selection, Texts};
 
@@ -76,29 +76,13 @@ fn tables(dialect: Dialect<'_>) -> (Table, Table) {
     }
 }
 
-fn is_match(pattern: &[u8], text: &[u8]) -> bool {
-    // Whether the pattern so far matches each prefix of the text.
-    let mut matches: Vec<bool> = (0..=text.len()).map(|length| length == 0).collect();
-    for symbol in pattern {
-        let before = std::mem::replace(&mut matches, vec![false; text.len() + 1]);
-        matches[0] = before[0] && *symbol == b'*';
-        for (at, letter) in text.iter().enumerate() {
-            matches[at + 1] = match symbol {
-                b'*' => before[at + 1] || matches[at],
-                _ => before[at] && (*symbol == b'?' || symbol.eq_ignore_ascii_case(letter)),
-            };
-        }
-    }
-    matches[text.len()]
-}
-
 /// The gateway's actions, and the patterns of an Allow that grant something of S3 only on the source.
 pub(super) fn translate(selection: &Selection, dialect: Dialect<'_>, allows: bool) -> (Texts, Vec<String>) {
     let Selection { items, is_negated } = selection;
     if !is_negated && (items.contains("*") || items.contains(EVERY_ACTION)) {
         return ([EVERY_ACTION.to_owned()].into(), Vec::new());
     }
-    let covers = |pattern: &String, action: &str| is_match(pattern.as_bytes(), format!("s3:{action}").as_bytes());
+    let covers = |pattern: &String, action: &str| covers_action(pattern, &format!("s3:{action}"));
     let is_listed = |action: &str| items.iter().any(|pattern| covers(pattern, action));
     let targets = |table: &Table, is_listed_too: bool| -> Texts {
         let rows = table.iter().filter(|(action, _)| is_listed(action) == is_listed_too);
