@@ -122,11 +122,11 @@ bugs! {
     LaneOvertaken: "client/ops/src/table.rs", "An operation leaves although an earlier one of its object waits.";
     RepeatAlone: "client/ops/src/table.rs", "A repeated operation is not followed by those that were sent behind it.";
     WrongBytesTaken: "foundation/wire/src/unchecked.rs", "A reader does not compare the bytes that the OSD has left to it.";
-    DeathAssumed: "mon/state/src/services/failure.rs", "An OSD that fell silent counts as proven dead.";
-    UpThruNotRecorded: "mon/state/src/services/placement_requests.rs", "The monitors answer a wish for `up_thru` and record nothing.";
-    TemporarySetsStay: "mon/state/src/services/placement_requests.rs", "The monitors do not end a temporary acting set when they are asked to.";
-    OldRestCounts: "mon/state/src/services/resizing.rs", "Groups are merged by what their primaries said of an earlier map.";
-    CommandsRepeated: "mon/state/src/answers.rs", "A repeated command is carried out again.";
+    DeathAssumed: "mon/state/src/planning/failure.rs", "An OSD that fell silent counts as proven dead.";
+    UpThruNotRecorded: "mon/state/src/planning/placement_requests.rs", "The monitors answer a wish for `up_thru` and record nothing.";
+    TemporarySetsStay: "mon/state/src/planning/placement_requests.rs", "The monitors do not end a temporary acting set when they are asked to.";
+    OldRestCounts: "mon/state/src/planning/resizing.rs", "Groups are merged by what their primaries said of an earlier map.";
+    CommandsRepeated: "mon/state/src/model/answers.rs", "A repeated command is carried out again.";
 }
 
 bugs! {
@@ -137,13 +137,13 @@ bugs! {
     RecoveryIgnoresSpace: "osd/pg/src/recovery/space.rs", "Log-based recovery pushes to an OSD until its device is full.";
     BlocklistIgnored: "osd/pg/src/fence.rs", "The writes of a blocklisted client take effect.";
     CutOffOsdBoots: "osd/state/src/boot.rs", "An OSD that cannot reach its peers boots again at once.";
-    WrongClockFollowed: "mon/state/src/clock.rs", "The cluster time follows one clock forward, and never back.";
+    WrongClockFollowed: "mon/state/src/model/clock.rs", "The cluster time follows one clock forward, and never back.";
     StaleShardRead: "client/ops/src/direct.rs", "A direct read uses a shard that lacks the object's current version.";
     ChangedShardRead: "osd/pg/src/erasure/direct.rs", "A shard replies to a direct read although the object changed during the read.";
     HungOsdBoots: "osd/state/src/boot.rs", "An OSD whose device hangs boots again at once.";
     HungReadIgnored: "osd/state/src/osd/liveness.rs", "An OSD whose reads hang replies to heartbeats as a healthy one does.";
     HeartbeatsNotPadded: "osd/state/src/boot.rs", "An OSD that is down tests its links with small heartbeats.";
-    MapsOfOutOsdTrimmed: "mon/state/src/services/history.rs", "The monitors trim the maps that an OSD needs once it is marked out.";
+    MapsOfOutOsdTrimmed: "mon/state/src/planning/history.rs", "The monitors trim the maps that an OSD needs once it is marked out.";
     MapGapBlocksPeering: "osd/pg/src/peering/map_gap.rs", "A PG whose past intervals are unknown stays down although all OSDs have replied.";
     CommitFloorIgnored: "osd/pg/src/peering/rollback.rs", "The log of a rolled-back disk overrules acknowledged writes.";
     LoneActivationNotDeferred: "osd/pg/src/peering/rollback.rs", "A restarted replica makes its log final before a client needs it.";

@@ -25,18 +25,26 @@ use types::{EntityName, Error, MonId, Release, Time};
 use wire::{CommandId, ControlReply, ControlRequest};
 
 use crate::{
-    credentials::{Secrets, first_credentials},
-    entry::{Entry, MapStep},
-    memory::{ClientBlock, Memory, Quorum, Vitals},
-    releases::Census,
-    roster::Founding,
-    services,
-    settings::Settings,
-    state::{Applied, Outcome, State},
+    model::{
+        clock::Vitals,
+        credentials::{Secrets, first_credentials},
+        entry::{Entry, MapStep},
+        roster::Founding,
+        settings::Settings,
+        state::{Applied, Outcome, State},
+    },
+    planning::{
+        memory::{ClientBlock, Memory, Quorum},
+        time,
+    },
+    reports::releases::Census,
 };
 
+mod messages;
 mod requests;
 mod round;
+
+pub use messages::Sender;
 
 /// Requests that wait for a plan. At a thousand a second this is some seconds of a stalled disk.
 pub const QUEUE_MAX: usize = 8192;
@@ -177,13 +185,7 @@ impl Leader {
     /// Hears one event. `state` is what this monitor has applied, including what the event speaks of; `wall_ms` is
     /// its wall clock in milliseconds since 1970.
     pub fn handle(&mut self, now: Time, wall_ms: u64, state: &State, event: Event, actions: &mut Vec<Action>) {
-        if now.since(self.heard_at) >= SUSPENDED_AFTER {
-            self.memory.forgive_silence(now);
-        }
-        self.heard_at = now;
-        self.memory.note_epoch(now, state);
-        self.memory.clock.advance(now, wall_ms, state, &self.memory.vitals);
-        self.memory.announcements.expire(now, state);
+        self.advance(now, wall_ms, state);
         match event {
             Event::Request { token, asker, release, request } => {
                 self.handle_request(now, state, Work { token, asker, release, request }, actions);
@@ -195,6 +197,21 @@ impl Leader {
             Event::Census(census) => self.memory.releases.census = census,
             Event::Tick => {}
         }
+        self.plan_if_due(now, state, actions);
+    }
+
+    /// Accounts for the time since the last event.
+    fn advance(&mut self, now: Time, wall_ms: u64, state: &State) {
+        if now.since(self.heard_at) >= SUSPENDED_AFTER {
+            self.memory.forgive_silence(now);
+        }
+        self.heard_at = now;
+        self.memory.note_epoch(now, state);
+        self.memory.clock.advance(now, wall_ms, state, &self.memory.vitals);
+        self.memory.announcements.expire(now, state);
+    }
+
+    fn plan_if_due(&mut self, now: Time, state: &State, actions: &mut Vec<Action>) {
         let tick = now >= self.next_tick;
         if self.in_flight.is_none() && (tick || self.attention || !self.queue.is_empty()) {
             self.attention = false;
@@ -313,7 +330,7 @@ impl Leader {
         let time_ms = time.confirmed_ms();
         let mut keys = first_credentials(&mut self.secrets, time_ms);
         keys.push(first.roster.encode());
-        keys.extend(services::time::record(&first.map, time));
+        keys.extend(time::record(&first.map, time));
         let entry = Entry {
             sequence: state.sequence() + 1,
             base: state.epoch(),

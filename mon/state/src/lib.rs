@@ -13,42 +13,31 @@
 //! 2. A command takes effect at most once (docs/internals/invariants.md#at-most-once-commands).
 //! 3. Reports live in the leader's memory alone (docs/internals/invariants.md#volatile-reports).
 
-mod answers;
-mod availability;
-mod backup;
-mod clock;
 mod commands;
-mod credentials;
-mod daemon_keys;
-mod draft;
-mod entry;
-mod hierarchy;
+mod health;
 mod leader;
-mod lineage;
-mod memory;
-mod ownership;
-mod releases;
-mod roster;
-mod services;
-mod settings;
-mod state;
-mod topology;
+mod model;
+mod planning;
+mod reports;
 
-pub use answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
-pub use backup::{EPOCHS_AHEAD, MapGap, Rebuild, rebuild};
 pub use commands::{
     ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, awaited_sequence, check_arguments,
     command_descriptions, manager_request, needs_census,
 };
-pub use credentials::Secrets;
-pub use entry::{Entry, LogLevel, LogLine, MapStep, decode_entry, encode_entry};
 pub use leader::{
-    Action, Checks, Event, Leader, QUEUE_MAX, REQUEST_BYTES_PER_ENTRY_MAX, REQUESTS_PER_ENTRY_MAX, Token,
+    Action, Checks, Event, Leader, QUEUE_MAX, REQUEST_BYTES_PER_ENTRY_MAX, REQUESTS_PER_ENTRY_MAX, Sender, Token,
 };
-pub use memory::{Quorum, Vitals};
-pub use releases::{Census, MonitorReport};
-pub use roster::{Founding, Learner, Members, MembershipStep, Roster};
-pub use state::{Applied, INCREMENTS_BYTES_MAX, INCREMENTS_KEPT_MAX, INCREMENTS_KEPT_MIN, KEYS_MAX, Outcome, State};
+pub use model::answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
+pub use model::backup::{EPOCHS_AHEAD, MapGap, Rebuild, rebuild};
+pub use model::clock::Vitals;
+pub use model::credentials::Secrets;
+pub use model::entry::{Entry, LogLevel, LogLine, MapStep, decode_entry, encode_entry};
+pub use model::roster::{Founding, Learner, Members, MembershipStep, Roster};
+pub use model::state::{
+    Applied, INCREMENTS_BYTES_MAX, INCREMENTS_KEPT_MAX, INCREMENTS_KEPT_MIN, KEYS_MAX, Outcome, State,
+};
+pub use planning::memory::Quorum;
+pub use reports::releases::{Census, MonitorReport};
 
 #[cfg(test)]
 mod tests;

@@ -13,9 +13,9 @@ use wire::CommandRequest;
 
 use super::{
     all,
-    suggest::nearest,
     table::{ArgumentKind, ArgumentSpec, CommandSpec, Need},
 };
+use crate::model::suggest::nearest;
 
 /// Bytes of a command's input: a placement hierarchy of 100,000 OSDs has less than 4 MiB.
 const INPUT_BYTES_MAX: usize = 16 << 20;

@@ -8,14 +8,17 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, config_key, daemon_keys,
-    view::{View, answer_json, answer_status},
+    Arguments, daemon_keys,
+    output::{answer_json, answer_status},
 };
 use crate::{
-    credentials::{decode_entity, encode_entity, entity_end_key, entity_state_key},
-    daemon_keys::{enrollment_state_key, pending_state_key},
-    draft::Draft,
-    state::{State, reserved},
+    model::{
+        credentials::{decode_entity, encode_entity, entity_state_key, remove_entity, remove_value},
+        daemon_keys::pending_state_key,
+        draft::Draft,
+        state::reserved,
+    },
+    planning::view::{self, View},
 };
 
 /// Bytes of a keyring that is taken in.
@@ -89,7 +92,7 @@ pub(super) fn put(view: &View<'_>, draft: &mut Draft, name: &EntityName, entry: 
         super::fs::check_gate(draft.map())?;
     }
     let (key, value) = (entity_state_key(name), encode_entity(entry));
-    config_key::check_room(view, draft, &key, value.len())?;
+    view::check_room(view, draft, &key, value.len())?;
     draft.set_key(key, Some(value));
     check_administrator(view, draft)
 }
@@ -210,21 +213,6 @@ pub(super) fn rotate(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     put(view, draft, name, &entry)?;
     remove_value(view.state, draft, pending_state_key(name));
     Ok(CommandAnswer { status: format!("{name} has a new key"), ..answer_json(&[describe(name, &entry)]) })
-}
-
-/// Returns whether the value existed.
-pub(super) fn remove_value(state: &State, draft: &mut Draft, key: String) -> bool {
-    let exists = draft.key(state, &key).is_some();
-    if exists {
-        draft.set_key(key, None);
-    }
-    exists
-}
-
-/// Removes all that is stored about an entity. Returns whether there was anything.
-pub(crate) fn remove_entity(state: &State, draft: &mut Draft, name: &EntityName) -> bool {
-    let keys = [entity_state_key(name), entity_end_key(name), pending_state_key(name), enrollment_state_key(name)];
-    keys.map(|key| remove_value(state, draft, key)).contains(&true)
 }
 
 pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

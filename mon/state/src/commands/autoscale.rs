@@ -4,11 +4,11 @@ use replies::{Decimal, pool::Autoscale};
 use types::Result;
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    view::{View, answer_json},
+use super::{Arguments, output::answer_json};
+use crate::planning::{
+    autoscale::{self, Proposal, WHOLE},
+    view::View,
 };
-use crate::services::autoscale::{self, Proposal, WHOLE};
 
 pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let rows = autoscale::proposals(view).unwrap_or_default();
@@ -25,7 +25,7 @@ fn row(view: &View<'_>, proposal: &Proposal) -> Option<Autoscale> {
         crush_root_id: proposal.root,
         pg_autoscale_mode: wishes.mode.name().to_owned(),
         bias: Decimal::ratio(wishes.bias_permille, 1000),
-        logical_used: super::df::pool_sums(view).get(&pool.id).map_or(0, |(_, bytes)| *bytes),
+        logical_used: crate::planning::usage::pool_sums(view).get(&pool.id).map_or(0, |(_, bytes)| *bytes),
         target_bytes: wishes.target_bytes,
         raw_used_rate: Decimal::ratio(pool.size.into(), pool.data_shards().into()),
         subtree_capacity: proposal.capacity_bytes,

@@ -7,15 +7,16 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
-use crate::draft::Draft;
+use crate::{
+    model::{clock::PERMANENT_UNTIL_MS, draft::Draft},
+    planning::view::View,
+};
 
 /// Seconds for which a client is fenced unless said otherwise. Ceph's default.
 const EXPIRE_DEFAULT_SECONDS: u64 = 3600;
 
-/// The expiry of a permanent entry: the last second of the year 9999. Every release can store and print it.
-pub(crate) const PERMANENT_UNTIL_MS: u64 = 253_402_300_799_000;
 /// Entries in the blocklist. Each takes about 20 bytes of every full map.
 const ENTRIES_MAX: usize = 100_000;
 

@@ -11,12 +11,15 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, all,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
 use crate::{
-    draft::Draft,
-    entry::{LogLevel, LogLine},
-    state::LOG_LINE_BYTES_MAX,
+    model::{
+        draft::Draft,
+        entry::{LogLevel, LogLine},
+        state::LOG_LINE_BYTES_MAX,
+    },
+    planning::view::View,
 };
 
 /// Lines of the log shown unless another number is asked for. Ceph's default.

@@ -3,42 +3,25 @@
 //! Values are part of the map (`map::Configuration`); every daemon follows them at the epoch that brings them. What was
 //! changed, when and by whom is kept beside the map, in the key/value store.
 
-use map::{Change, ConfigSubject, ConfigTarget, Configuration, DeclaredOption, Mask, OptionScope, Takes, Who};
+use map::{ConfigSubject, ConfigTarget, Configuration, DeclaredOption, Mask, OptionScope, Takes, Who};
 use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting, SettingChange};
-use serde::{Deserialize, Serialize};
 use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    suggest::nearest,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
-use crate::{draft::Draft, entry::encode_json, state::reserved::HISTORY_PREFIX};
+use crate::{
+    model::{draft::Draft, entry::encode_json, state::reserved::HISTORY_PREFIX, suggest::nearest},
+    planning::{
+        config::{Remembered, change, newest_version},
+        view::View,
+    },
+};
 
-/// Changes remembered. At some changes a day this is years; the bound keeps the store small.
-const HISTORY_MAX: usize = 1000;
 /// Changes shown unless another number is asked for. Ceph's default.
 const LOG_DEFAULT: u64 = 10;
-
-/// One change of settings, as it is remembered.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Remembered {
-    version: u64,
-    time_ms: u64,
-    by: String,
-    /// What was given back, when this was `config reset`.
-    reset_to: Option<u64>,
-    changes: Vec<RememberedChange>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct RememberedChange {
-    option: String,
-    target: ConfigTarget,
-    previous: Option<String>,
-    new: Option<String>,
-}
 
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let target = canonical_target(arguments.text("who").parse()?);
@@ -335,48 +318,6 @@ fn masked_subject(map: &map::ClusterMap, target: &ConfigTarget) -> Option<Config
         }
     }
     Some(subject)
-}
-
-/// Makes the changes and remembers them.
-pub(crate) fn change(
-    view: &View<'_>,
-    draft: &mut Draft,
-    reset_to: Option<u64>,
-    changes: Vec<(String, ConfigTarget, Option<String>)>,
-) -> Result<()> {
-    let mut remembered = Vec::new();
-    for (option, target, value) in changes {
-        let previous = draft.map().configuration.get(&option, &target).map(str::to_owned);
-        if previous == value {
-            continue;
-        }
-        draft.change(Change::Configuration { option: option.clone(), target: target.clone(), value: value.clone() })?;
-        remembered.push(RememberedChange { option, target, previous, new: value });
-    }
-    if remembered.is_empty() {
-        return Ok(());
-    }
-    let version = newest_version(view, draft) + 1;
-    let entry =
-        Remembered { version, time_ms: draft.time.now_ms(), by: view.asker.to_string(), reset_to, changes: remembered };
-    draft.set_key(history_key(version), Some(encode_json(&entry)));
-    // Several commands may share this entry; each forgets one, so the bound holds.
-    if let Some(oldest) = version.checked_sub(HISTORY_MAX as u64).filter(|oldest| *oldest > 0) {
-        draft.set_key(history_key(oldest), None);
-    }
-    Ok(())
-}
-
-fn history_key(version: u64) -> String {
-    format!("{HISTORY_PREFIX}{version:010}")
-}
-
-/// The version of the newest change, planned ones included; zero before the first.
-fn newest_version(view: &View<'_>, draft: &Draft) -> u64 {
-    let stored = view.state.keys().range(HISTORY_PREFIX.to_owned()..).map(|(key, _)| key);
-    let planned = draft.planned_keys().range(HISTORY_PREFIX.to_owned()..).map(|(key, _)| key);
-    let versions = stored.chain(planned).filter_map(|key| key.strip_prefix(HISTORY_PREFIX)?.parse().ok());
-    versions.max().unwrap_or(0)
 }
 
 /// The changes that are remembered, those of a draft included, oldest first.

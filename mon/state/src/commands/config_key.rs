@@ -7,13 +7,17 @@ use types::{EntityKind, EntityName, Error, ErrorCode, Release, Result, Uuid, con
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, enrollment, host_roles, pool_users,
+    Arguments, enrollment, host_roles,
+    output::{answer_json, answer_status},
     table::{CommandSpec, FORCE},
-    view::{View, answer_json, answer_status},
 };
 use crate::{
-    draft::Draft,
-    state::{KEY_VALUE_BYTES_MAX, KEYS_MAX, KEYS_SUM_BYTES_MAX, State, reserved},
+    model::{
+        draft::Draft,
+        gateways,
+        state::{KEY_VALUE_BYTES_MAX, State, reserved},
+    },
+    planning::view::{View, check_room},
 };
 
 /// The permissions that a command requires with these arguments. Keys that hold secrets also require `x`.
@@ -36,7 +40,7 @@ pub(crate) fn required_permissions(
             spec.permission.needs.contains(Permissions::WRITE)
         }
         // Keys that were made by hand for gateways have never needed `x`.
-        ["s3", ..] => !pool_users::is_gateway(state, sender)?,
+        ["s3", ..] => !gateways::is_gateway(state, sender)?,
         _ => false,
     };
     Ok(if is_secret { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs })
@@ -108,27 +112,6 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     draft.set_key(key.to_owned(), Some(value));
     host_roles::fix_at_report(view, draft, key)?;
     Ok(answer_status(format!("set {key}")))
-}
-
-/// Refuses a value for which there is no room.
-pub(super) fn check_room(view: &View<'_>, draft: &Draft, key: &str, value_bytes: usize) -> Result<()> {
-    let is_new = draft.key(view.state, key).is_none();
-    let planned = draft.planned_keys();
-    let new_planned =
-        planned.iter().filter(|(key, value)| value.is_some() && !view.state.keys().contains_key(*key)).count();
-    if is_new && view.state.keys().len() + new_planned >= KEYS_MAX {
-        return Err(Error::full(format!("the limit of {KEYS_MAX} keys is reached; remove some keys first")));
-    }
-    let planned_bytes: usize =
-        planned.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
-    // What planned values replace is counted as if it stayed: the bound is kept, a little early at worst.
-    let bytes = view.state.keys_bytes() + planned_bytes + key.len() + value_bytes;
-    if bytes > KEYS_SUM_BYTES_MAX {
-        return Err(Error::full(format!(
-            "the key-value store would hold {bytes} bytes; the limit is {KEYS_SUM_BYTES_MAX}"
-        )));
-    }
-    Ok(())
 }
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

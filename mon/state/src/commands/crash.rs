@@ -3,69 +3,31 @@
 //! A daemon that crashed posts its report when it starts again. Reports stand in the key/value store until somebody removes
 //! them, within a bound; those that nobody has archived show in health for two weeks.
 
-use std::time::Duration;
-
 use map::views::timestamp;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::json;
 use types::{EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    config_key::check_room,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
 use crate::{
-    draft::Draft,
-    entry::{LogLevel, encode_json},
-    state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX, State, reserved::CRASH_PREFIX},
+    model::{
+        crashes::{Crash, crashes, decode},
+        draft::Draft,
+        entry::{LogLevel, encode_json},
+        state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX, State, reserved::CRASH_PREFIX},
+    },
+    planning::view::{View, check_room},
 };
 
 /// Reports that are kept; the oldest go first. More say nothing new.
 const CRASHES_MAX: usize = 100;
-/// Ceph's `mon_crash_warn_recent_interval`.
-const RECENT: Duration = Duration::from_secs(14 * 86_400);
 const DAY_MS: u64 = 86_400_000;
 
-/// A report. Fields that nobody here looks at are kept as they came.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Crash {
-    #[serde(default)]
-    pub crash_id: String,
-    pub entity_name: String,
-    pub timestamp_ms: u64,
-    #[serde(default)]
-    pub timestamp: String,
-    #[serde(default)]
-    pub utsname_hostname: String,
-    /// When somebody said that it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub archived: Option<String>,
-    #[serde(flatten)]
-    more: Map<String, Value>,
-}
-
-fn decode(key: &str, stored: &[u8]) -> Result<Crash> {
-    serde_json::from_slice(stored).map_err(|error| Error::damaged(format!("cannot read stored key {key}: {error}")))
-}
-
-/// All that are kept, the oldest first.
-fn crashes(state: &State) -> impl Iterator<Item = Result<Crash>> {
-    let kept = state.keys().range(CRASH_PREFIX.to_owned()..).take_while(|(key, _)| key.starts_with(CRASH_PREFIX));
-    kept.map(|(key, stored)| decode(key, stored))
-}
-
-fn key(id: &str) -> String {
+pub(crate) fn key(id: &str) -> String {
     format!("{CRASH_PREFIX}{id}")
-}
-
-/// Those that nobody has archived and that are not long past.
-pub(crate) fn recent(state: &State, now_ms: u64) -> impl Iterator<Item = Crash> {
-    let since_ms = now_ms.saturating_sub(u64::try_from(RECENT.as_millis()).unwrap_or(u64::MAX));
-    let is_recent = move |crash: &Crash| crash.archived.is_none() && crash.timestamp_ms >= since_ms;
-    // One that cannot be read is found by whoever lists them.
-    crashes(state).filter_map(Result::ok).filter(is_recent)
 }
 
 pub(super) fn post(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

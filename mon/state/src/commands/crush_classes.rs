@@ -6,12 +6,14 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    crush_tree::edit,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
 use crate::{
-    draft::Draft,
-    hierarchy::{self, from_crush, osd_of},
+    model::{
+        draft::Draft,
+        hierarchy::{self, edit, from_crush, osd_of},
+    },
+    planning::view::View,
 };
 
 pub(super) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -5,12 +5,15 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    crush_tree::{edit, item_by_name, location},
-    view::{View, answer_status},
+    crush_tree::{item_by_name, location},
+    output::answer_status,
 };
 use crate::{
-    draft::Draft,
-    hierarchy::{self, from_crush},
+    model::{
+        draft::Draft,
+        hierarchy::{self, edit, from_crush},
+    },
+    planning::view::View,
 };
 
 /// Ceph: create entry or move existing entry for <name> <weight> at/to location <args>.

@@ -15,22 +15,20 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    erasure_profiles::{self, Profile},
-    suggest::nearest,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
 use crate::{
-    availability,
-    draft::Draft,
-    hierarchy::{self, from_crush},
+    model::{
+        availability,
+        draft::Draft,
+        hierarchy::{self, edit, from_crush},
+        suggest::nearest,
+    },
+    planning::{
+        erasure_profiles::{self, Profile},
+        view::View,
+    },
 };
-
-/// Changes a copy of the hierarchy and adds it to the draft.
-pub(super) fn edit(draft: &mut Draft, edit: impl FnOnce(&mut CrushMap) -> Result<()>) -> Result<()> {
-    let mut crush = CrushMap::clone(&draft.map().crush);
-    edit(&mut crush)?;
-    if crush == *draft.map().crush { Ok(()) } else { draft.change(Change::Crush(Arc::new(crush))) }
-}
 
 /// The device or bucket of this name.
 pub(super) fn item_by_name(crush: &CrushMap, name: &str) -> Result<i32> {

@@ -7,10 +7,12 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    crush_tree::edit,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
-use crate::draft::Draft;
+use crate::{
+    model::{draft::Draft, hierarchy::edit},
+    planning::view::View,
+};
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&describe(view)))

@@ -8,10 +8,16 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    crush_tree::{edit, item_by_name},
-    view::{View, answer_json, answer_status, pool_by_name, pool_name},
+    crush_tree::item_by_name,
+    output::{answer_json, answer_status},
 };
-use crate::{draft::Draft, hierarchy::from_crush};
+use crate::{
+    model::{
+        draft::Draft,
+        hierarchy::{edit, from_crush},
+    },
+    planning::view::{View, pool_by_name, pool_name},
+};
 
 /// Ceph's id of the set that holds for all pools without one of their own.
 const COMPAT: i64 = -1;
@@ -50,7 +56,7 @@ fn set_json(crush: &CrushMap, set: i64) -> Value {
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let crush = &view.map.map().crush;
     let sets = crush.choose_args().keys().map(|set| (set.to_string(), set_json(crush, *set)));
-    Ok(answer_json(&super::view::object(sets)))
+    Ok(answer_json(&super::output::object(sets)))
 }
 
 pub(super) fn create_compat(_: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {

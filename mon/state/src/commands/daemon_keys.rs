@@ -11,15 +11,18 @@ use types::{EntityKind, EntityName, Error, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, auth as entities, config_key,
-    view::{View, answer_json, answer_status},
+    Arguments, auth as entities,
+    output::{answer_json, answer_status},
 };
 use crate::{
-    credentials::RotatingKeys,
-    daemon_keys::{decode_keys, encode_keys, pending_state_key},
-    draft::Draft,
-    entry::encode_versioned,
-    state::reserved,
+    model::{
+        credentials::{self, RotatingKeys},
+        daemon_keys::{decode_keys, encode_keys, pending_state_key},
+        draft::Draft,
+        entry::encode_versioned,
+        state::reserved,
+    },
+    planning::view::{self, View},
 };
 
 /// Names that a refusal lists.
@@ -94,7 +97,7 @@ pub(super) fn create_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arg
     }
     let key = planned_pending(view, draft, name)?.unwrap_or_else(|| draft.secrets.source.draw_key());
     let (state_key, value) = (pending_state_key(name), encode_keys(std::slice::from_ref(&key)));
-    config_key::check_room(view, draft, &state_key, value.len())?;
+    view::check_room(view, draft, &state_key, value.len())?;
     draft.set_key(state_key, Some(value));
     let entry = KeyringEntry { key, capabilities: known.map(|known| known.capabilities).unwrap_or_default() };
     let status = format!("{name} has a pending key");
@@ -124,7 +127,7 @@ pub(super) fn commit_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arg
 
 pub(super) fn clear_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.entity("entity");
-    entities::remove_value(view.state, draft, pending_state_key(name));
+    credentials::remove_value(view.state, draft, pending_state_key(name));
     Ok(answer_status(format!("{name} has no pending key")))
 }
 

@@ -8,14 +8,20 @@ use replies::{
     pool::{Df, PoolStats, PoolUsage, RawUsage},
 };
 use serde_json::{Value, json};
-use types::{OsdId, PoolId, Result, StoreUsage};
+use types::{OsdId, Result, StoreUsage};
 use wire::{CommandAnswer, OsdStatistics};
 
 use super::{
     Arguments,
-    view::{View, add_keys, answer_json, items},
+    output::{add_keys, answer_json, items},
 };
-use crate::hierarchy;
+use crate::{
+    model::hierarchy,
+    planning::{
+        usage::{pool_sums, usages},
+        view::View,
+    },
+};
 
 /// Sums over the cluster.
 #[derive(Debug, Clone, Copy, Default)]
@@ -49,32 +55,6 @@ impl Usage {
     }
 }
 
-/// How full each OSD is, by its last beacon or else by the digest.
-pub(crate) fn usages(view: &View<'_>) -> BTreeMap<OsdId, StoreUsage> {
-    let exists = |osd: &OsdId| view.map.map().osds.contains_key(osd);
-    let mut usages: BTreeMap<OsdId, StoreUsage> = view
-        .digest()
-        .iter()
-        .flat_map(|digest| &digest.osds)
-        .filter(|row| exists(&row.osd))
-        .map(|row| (row.osd, row.usage))
-        .collect();
-    for (osd, heard) in &view.memory.osds {
-        if let Some(said) = heard.said.filter(|_| exists(osd)) {
-            usages.insert(*osd, said.usage);
-        }
-    }
-    usages
-}
-
-pub(crate) fn pool_sums(view: &View<'_>) -> BTreeMap<PoolId, (u64, u64)> {
-    view.digest()
-        .iter()
-        .flat_map(|digest| &digest.pools)
-        .map(|(id, objects, bytes)| (*id, (*objects, *bytes)))
-        .collect()
-}
-
 /// The raw bytes that a pool uses, and the bytes of user data that it can still take.
 ///
 /// Until the pool is measured, its use is its logical size, limited to what all OSDs have allocated.
@@ -88,17 +68,6 @@ pub(super) fn pool_space(
     let used =
         view.memory.space.pool_bytes(pool.id, pool.pg_num).unwrap_or_else(|| pool.raw_bytes(stored).min(allocated));
     (used, view.map.available_bytes(pool, usages))
-}
-
-/// Each pool's objects and allocated bytes, without redundancy. Until a pool is measured, its logical size stands in.
-pub(crate) fn allocated_sums(view: &View<'_>) -> BTreeMap<PoolId, (u64, u64)> {
-    let mut sums = pool_sums(view);
-    for pool in view.map.pools.values() {
-        if let Some(raw) = view.memory.space.pool_bytes(pool.id, pool.pg_num) {
-            sums.entry(pool.id).or_default().1 = pool.stored_bytes(raw);
-        }
-    }
-    sums
 }
 
 pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -3,21 +3,22 @@
 //! Owns: the comparison of the map as it is with the map as it would be, and the bound on how much of that a monitor
 //! computes. Does not know: the changes.
 
-use std::collections::BTreeMap;
-
-use map::{ClusterMap, Mapping, Movement, Volume, copies_by_osd, movement};
+use map::{ClusterMap, Movement, Volume};
 use serde_json::{Value, json};
-use types::{Error, PoolId, Result};
+use types::{Error, Result};
 use wire::CommandAnswer;
 
-use super::view::{View, answer_json};
+use super::output::answer_json;
 use crate::{
-    availability::{self, Outage},
-    draft::{Draft, preview},
+    model::{
+        availability::{self, Outage},
+        draft::Draft,
+    },
+    planning::{
+        movement::{GROUPS_MAX, compare},
+        view::View,
+    },
 };
-
-/// Placement groups that a monitor compares: a quarter of a second of its time. Larger clusters are compared without one.
-pub(crate) const GROUPS_MAX: u64 = 1 << 15;
 
 fn volume_json(volume: Volume) -> Value {
     json!({ "copies": volume.copies, "bytes": volume.bytes })
@@ -54,28 +55,6 @@ pub(crate) fn answer(
     }
     answer.status.extend(explanation.map(|explanation| format!("\n{explanation}")));
     Ok(answer)
-}
-
-/// What would move, and how many replicas or shards would lose their OSD without getting another.
-pub(crate) fn compare(view: &View<'_>, before: &ClusterMap, after: &ClusterMap) -> Result<(Movement, u64)> {
-    let before = Mapping::of(&preview(before)?);
-    let mut followed = before.clone();
-    followed.follow(&preview(after)?);
-    let bytes = bytes_per_group(view);
-    let found = movement(&before, &followed, |pg| bytes.get(&pg.pool).copied().unwrap_or(0));
-    Ok((found, copies(&before).saturating_sub(copies(&followed))))
-}
-
-fn copies(mapping: &Mapping) -> u64 {
-    copies_by_osd(mapping).values().flat_map(BTreeMap::values).sum()
-}
-
-/// The bytes in one replica or shard of a PG. The PGs of a pool have about the same size; the digest knows the sum.
-pub(crate) fn bytes_per_group(view: &View<'_>) -> BTreeMap<PoolId, u64> {
-    let pools = super::df::allocated_sums(view);
-    let parts = |pool: &map::Pool| u64::from(pool.pg_num).max(1) * u64::from(pool.data_shards());
-    let groups = |pool: &PoolId| view.map.map().pools.get(pool).map_or(1, |pool| parts(pool));
-    pools.iter().map(|(pool, (_, bytes))| (*pool, bytes / groups(pool))).collect()
 }
 
 fn movement_json(view: &View<'_>, found: &Movement, homeless: u64) -> Value {

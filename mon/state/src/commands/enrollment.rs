@@ -12,14 +12,18 @@ use types::{EntityKind, EntityName, Epoch, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, auth as entities, config_key, daemon_keys,
+    Arguments, auth as entities, daemon_keys,
     host_roles::{self, record_key},
-    view::{View, answer_json},
+    output::answer_json,
 };
 use crate::{
-    daemon_keys::{Enrollment, GATEWAY_ON_OSDS, enrollment_state_key, pending_state_key},
-    draft::Draft,
-    state::reserved,
+    model::{
+        credentials,
+        daemon_keys::{Enrollment, GATEWAY_ON_OSDS, enrollment_state_key, pending_state_key},
+        draft::Draft,
+        state::reserved,
+    },
+    planning::view::{self, View},
 };
 
 /// The longest host name that an OSD may report.
@@ -103,7 +107,7 @@ pub(super) fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec
 /// Whether the key of this host would read the disk key of an OSD that exists.
 fn has_disk_keys(view: &View<'_>, draft: &Draft, host: &str) -> bool {
     let prefix = record_key(host, "dm-crypt/");
-    let uuids: BTreeSet<&str> = super::jobs::below(view, &prefix).map(|(key, _)| &key[prefix.len()..]).collect();
+    let uuids: BTreeSet<&str> = view::below(view, &prefix).map(|(key, _)| &key[prefix.len()..]).collect();
     !uuids.is_empty() && draft.map().osds.values().any(|osd| uuids.contains(osd.uuid.to_string().as_str()))
 }
 
@@ -181,7 +185,7 @@ pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     if rejoins || !enrolled(view, draft, host)?.iter().any(|(other, _)| other == name) {
         let enrollment = Enrollment { host: host.to_owned(), creator: view.asker.clone() };
         let (key, value) = (enrollment_state_key(name), enrollment.encode());
-        config_key::check_room(view, draft, &key, value.len())?;
+        view::check_room(view, draft, &key, value.len())?;
         draft.set_key(key, Some(value));
     }
     let status = format!("enrolled {name} for host {host}");
@@ -197,7 +201,7 @@ pub(super) fn rm_host(view: &View<'_>, draft: &mut Draft, arguments: &Arguments)
         names.insert(name);
     }
     names.extend(draft.map().osds.iter().filter(|(_, osd)| osd.host == host).map(|(id, _)| EntityName::osd(*id)));
-    names.retain(|name| entities::remove_entity(view.state, draft, name));
+    names.retain(|name| credentials::remove_entity(view.state, draft, name));
     names.extend(host_roles::revoke_published(view, draft, host, &BTreeSet::new()));
     entities::check_administrator(view, draft)?;
     // The host's daemons know the service keys, also those of OSDs that were purged before.

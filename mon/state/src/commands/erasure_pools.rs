@@ -6,18 +6,17 @@ use crush::{CrushMap, Step};
 use map::{Change, ClusterMap, Pool};
 use types::{Error, Result};
 
-use super::{
-    Arguments,
-    crush_tree::edit,
-    erasure_profiles::{self, Profile},
-    pool::rule_by_name,
-    table::CONFIRM,
-};
+use super::{Arguments, pool::rule_by_name, table::CONFIRM};
 use crate::{
-    availability,
-    draft::{Draft, preview},
-    hierarchy::from_crush,
-    services::failure_domain,
+    model::{
+        availability,
+        draft::{Draft, preview},
+    },
+    planning::{
+        erasure_profiles::{self, Profile},
+        failure_domain,
+        pools::own_rule_names,
+    },
 };
 
 /// Ceph's switches for features that every erasure-coded pool has here.
@@ -70,28 +69,12 @@ pub(super) fn review(map: &ClusterMap, pool: &Pool, arguments: &Arguments) -> Re
     Ok(notes)
 }
 
-/// The names that a pool's own rule can have: the pool's name as in Ceph or, if that is taken or invalid, one made of
-/// the pool's id.
-fn own_rule_names(pool: &Pool) -> [String; 2] {
-    [pool.name.clone(), format!("erasure_{}", pool.id)]
-}
-
 fn provide_rule(draft: &mut Draft, profile: &Profile, pool: &Pool) -> Result<u32> {
     let mut crush = CrushMap::clone(&draft.map().crush);
     let [name, fallback] = own_rule_names(pool);
     let rule = profile.create_rule(&mut crush, &name).or_else(|_| profile.create_rule(&mut crush, &fallback))?;
     draft.change(Change::Crush(Arc::new(crush)))?;
     Ok(rule)
-}
-
-/// Removes the rule that was created for a pool, after the pool was removed, unless another pool uses it.
-pub(super) fn remove_rule(draft: &mut Draft, pool: &Pool) -> Result<()> {
-    let (map, rule) = (draft.map(), pool.crush_rule);
-    let is_own = own_rule_names(pool).iter().any(|name| map.crush.rule_name(rule) == Some(name));
-    if pool.erasure().is_none() || !is_own || map.pools.values().any(|other| other.crush_rule == rule) {
-        return Ok(());
-    }
-    edit(draft, |crush| crush.remove_rule(rule).map_err(from_crush))
 }
 
 /// A rule by name, if it keeps each OSD at its position when another one fails.

@@ -6,11 +6,8 @@ use map::{Change, ClusterMap, Pool, UPMAP_ITEMS_PER_PG_MAX};
 use types::{Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    view::{View, answer_status},
-};
-use crate::draft::Draft;
+use super::{Arguments, output::answer_status};
+use crate::{model::draft::Draft, planning::view::View};
 
 fn pool_of(map: &ClusterMap, pg: PgId) -> Result<&Arc<Pool>> {
     let pool = map.pools.get(&pg.pool).ok_or_else(|| Error::not_found(format!("pool {} does not exist", pg.pool)))?;

@@ -4,11 +4,13 @@ use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, Handler, dry_run, shared_devices,
+    Arguments, Handler, dry_run,
     table::{CONFIRM, CommandSpec, DRY_RUN, DryRun},
-    view::View,
 };
-use crate::{availability, draft::Draft};
+use crate::{
+    model::{availability, draft::Draft},
+    planning::{shared_devices, view::View},
+};
 
 /// The result of a changing command.
 pub(crate) enum Executed {

@@ -1,7 +1,6 @@
 //! File systems: creation, removal, settings and pools. Ceph's `fs volume` commands act on a whole file system.
 
 pub(super) mod access;
-pub(super) mod health;
 pub(super) mod nfs;
 pub(super) mod status;
 pub(super) mod subvolumes;
@@ -19,12 +18,16 @@ use types::{Epoch, Error, PoolId, Release, Result};
 use wire::{CommandAnswer, CommandId, CommandRequest};
 
 use super::{
-    Arguments, parse, pool,
-    view::{View, answer_json, answer_status, pool_by_name, pool_name},
+    Arguments,
+    output::{answer_json, answer_status},
+    parse, pool,
 };
 use crate::{
-    draft::Draft,
-    services::mds::{self, DAEMONS_MAX},
+    model::draft::Draft,
+    planning::{
+        mds::{self, DAEMONS_MAX},
+        view::{View, pool_by_name, pool_name},
+    },
 };
 
 /// The application tag of a file system's pools. OSD capabilities select the data pools by it.

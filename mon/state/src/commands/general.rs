@@ -8,10 +8,8 @@ use serde_json::{Value, json};
 use types::{Error, Result};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments, all, cluster_log,
-    view::{View, answer_json},
-};
+use super::{Arguments, all, cluster_log, output::answer_json};
+use crate::planning::view::View;
 
 pub(super) fn fsid(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&Fsid { fsid: view.map.map().cluster.to_string() }))

@@ -3,41 +3,29 @@
 //! Ceph: a mute ends with its time, when an operator lifts it, when the check holds again (unless it is sticky), and when
 //! things get worse than they were when it was muted. Mutes stand in the key/value store, so that every leader knows them.
 
-use std::collections::BTreeMap;
-
-use serde::{Deserialize, Serialize};
+use replies::health::{Detail, Health, Summary};
 use types::{Error, Result};
 use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    health::{self, CODES},
-    suggest::nearest,
-    view::{View, answer_status},
+    output::{answer_json, answer_status},
 };
 use crate::{
-    draft::Draft,
-    entry::encode_json,
-    state::{State, reserved},
+    health::{CODES, Severity, checks},
+    model::{
+        draft::Draft,
+        entry::encode_json,
+        mutes::{Mute, key, mutes},
+        suggest::nearest,
+    },
+    planning::view::View,
 };
 
-/// One mute.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Mute {
-    /// Confirmed cluster time in milliseconds at which it ends.
-    pub until_ms: Option<u64>,
-    /// Whether it outlives the check.
-    pub sticky: bool,
-    /// How much was wrong when it was muted; more ends the mute.
-    pub count: u64,
-    /// What was wrong then, for whoever looks.
-    pub summary: String,
-}
-
-pub(super) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(crate) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let code = code(arguments.text("code"))?;
     let sticky = arguments.is_confirmed("sticky");
-    let check = health::checks(view).into_iter().find(|check| check.code == code);
+    let check = checks(view).into_iter().find(|check| check.code == code);
     if check.is_none() && !sticky {
         return Err(Error::not_found(format!(
             "health check {code} is not currently raised; add --sticky to mute it in advance"
@@ -70,30 +58,12 @@ pub(super) fn unmute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     }))
 }
 
-/// All mutes by code, as they are stored.
-pub(crate) fn mutes(state: &State) -> Result<BTreeMap<String, Mute>> {
-    let stored = state.keys().range(reserved::MUTE_PREFIX.to_owned()..);
-    stored
-        .map_while(|(key, value)| Some((key.strip_prefix(reserved::MUTE_PREFIX)?, value)))
-        .map(|(code, value)| {
-            let mute = serde_json::from_slice(value)
-                .map_err(|error| Error::damaged(format!("cannot read the mute of {code}: {error}")))?;
-            Ok((code.to_owned(), mute))
-        })
-        .collect()
-}
-
 /// A mute as `health` shows it.
-pub(super) fn describe((code, Mute { until_ms, sticky, count, summary }): (String, Mute)) -> replies::health::Mute {
+pub(crate) fn describe((code, Mute { until_ms, sticky, count, summary }): (String, Mute)) -> replies::health::Mute {
     replies::health::Mute { code, sticky, summary, count, until_ms }
 }
 
-/// Where a mute stands among stored keys.
-pub(crate) fn key(code: &str) -> String {
-    format!("{}{code}", reserved::MUTE_PREFIX)
-}
-
-fn code(text: &str) -> Result<&'static str> {
+pub(crate) fn code(text: &str) -> Result<&'static str> {
     let wanted = text.to_uppercase();
     CODES.iter().find(|code| **code == wanted).copied().ok_or_else(|| match nearest(&wanted, CODES.iter().copied()) {
         Some(other) => Error::invalid(format!("unknown health check `{text}`; did you mean `{other}`?")),
@@ -105,4 +75,27 @@ fn code(text: &str) -> Result<&'static str> {
 pub(super) fn end(now_ms: u64, text: &str) -> Result<u64> {
     const YEAR_MS: u64 = 365 * 24 * 3600 * 1000;
     Ok(now_ms.saturating_add(map::Unit::Duration { min: 1000, max: YEAR_MS }.parse(text)?))
+}
+
+/// Ceph's `health` object.
+pub(crate) fn report(view: &View<'_>) -> Result<Health> {
+    let mutes = mutes(view.state)?;
+    let checks = checks(view);
+    let counting = checks.iter().filter(|check| !mutes.contains_key(check.code));
+    let worst = counting.map(|check| check.severity).max();
+    let checks = checks.into_iter().map(|check| {
+        let shown = replies::health::Check {
+            severity: check.severity.name().to_owned(),
+            summary: Summary { message: check.summary, count: check.count },
+            detail: check.detail.into_iter().map(|message| Detail { message }).collect(),
+            muted: mutes.contains_key(check.code),
+        };
+        (check.code.to_owned(), shown)
+    });
+    let (status, checks) = (worst.map_or("HEALTH_OK", Severity::name).to_owned(), checks.collect());
+    Ok(Health { status, checks, mutes: mutes.into_iter().map(describe).collect() })
+}
+
+pub(crate) fn health(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+    Ok(answer_json(&report(view)?))
 }

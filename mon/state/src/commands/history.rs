@@ -1,14 +1,10 @@
-//! The command with which an OSD presents its newest map, and the health checks for histories that differ.
+//! The command with which an OSD presents its newest map.
 
 use types::{EntityName, Epoch, Error, Result, Time};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    health::{Check, Severity},
-    view::{View, answer_status},
-};
-use crate::{lineage::Lineage, state::State};
+use super::{Arguments, output::answer_status};
+use crate::{model::state::State, planning::view::View, reports::lineage::Lineage};
 
 pub(crate) const PRESENT: &str = "mon check-history";
 
@@ -41,18 +37,4 @@ pub(crate) fn note(
 /// The reply to an OSD in whose history the leader has found no conflict.
 pub(super) fn accepted(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_status("the histories agree"))
-}
-
-pub(super) fn check(view: &View<'_>) -> Option<Check> {
-    let lineage = &view.memory.lineage;
-    let detail: Vec<String> = lineage.conflicts(view.now).map(|(_, conflict)| conflict.to_owned()).collect();
-    if let Err(behind) = lineage.check_monitors(view.now, view.map) {
-        return Some(Check::new("MON_BEHIND", Severity::Error, behind.message, detail));
-    }
-    let summary = format!(
-        "{} OSD(s) have another history than the monitors, and stay down; replace them, or keep their data with \
-         `ika mon rebuild --from-osds`",
-        detail.len()
-    );
-    (!detail.is_empty()).then(|| Check::new("OSD_OTHER_HISTORY", Severity::Error, summary, detail))
 }

@@ -18,12 +18,14 @@ use types::{EntityKind, EntityName, Error, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, auth as entities, config_key,
+    Arguments,
     enrollment::{self, Enrolled, host_entity, is_token},
-    jobs::below,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
-use crate::{draft::Draft, entry::encode_json, state::State};
+use crate::{
+    model::{credentials, draft::Draft, entry::encode_json, state::State},
+    planning::view::{self, View, below},
+};
 
 pub(crate) const SET: &str = "auth set-host-roles";
 pub(crate) const OWN: &str = "auth own-roles";
@@ -213,8 +215,8 @@ pub(super) fn revoke_published(view: &View<'_>, draft: &mut Draft, host: &str, k
     let mut revoked = Vec::new();
     for role in PUBLISHED.into_iter().filter(|role| !kept.contains(role)) {
         let name = EntityName::new(EntityKind::Client, format!("{role}.{host}"));
-        if entities::remove_value(view.state, draft, record_key(host, &format!("{role}-key")))
-            && entities::remove_entity(view.state, draft, &name)
+        if credentials::remove_value(view.state, draft, record_key(host, &format!("{role}-key")))
+            && credentials::remove_entity(view.state, draft, &name)
         {
             revoked.push(name);
         }
@@ -237,7 +239,7 @@ fn store(
         if role_of(name).is_some_and(|role| !roles.contains(role))
             && (enrollment.creator == host_entity(host) || is_token(&enrollment.creator))
         {
-            entities::remove_entity(view.state, draft, name);
+            credentials::remove_entity(view.state, draft, name);
             revoked.push(name.clone());
         }
     }
@@ -250,7 +252,7 @@ fn store(
     };
     let record = Record { roles: roles.into_iter().map(str::to_owned).collect(), monitors, revocations, awaits_report };
     let (key, value) = (record_key(host, ALLOWED_RECORD), encode_json(&record));
-    config_key::check_room(view, draft, &key, value.len())?;
+    view::check_room(view, draft, &key, value.len())?;
     draft.set_key(key, Some(value));
     Ok(revoked)
 }
@@ -312,7 +314,7 @@ pub(super) fn fix_at_gate(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         let present = || enrolled.iter().filter_map(|(name, _)| role_of(name)).collect();
         match reported_roles(view, draft, host).or_else(|| (has_joined && !is_managed).then(present)) {
             Some(roles) => drop(store(view, draft, (host, enrolled), None, &roles, false)?),
-            None => drop(entities::remove_value(view.state, draft, record_key(host, ALLOWED_RECORD))),
+            None => drop(credentials::remove_value(view.state, draft, record_key(host, ALLOWED_RECORD))),
         }
     }
     Ok(())

@@ -7,13 +7,13 @@ use auth::{Capabilities, JoinToken, KeyringEntry, Service};
 use types::Result;
 use wire::CommandAnswer;
 
-use super::{
-    Arguments, auth as entities, health_mute,
-    view::{View, answer_json},
-};
+use super::{Arguments, auth as entities, health_mute, output::answer_json};
 use crate::{
-    credentials::{encode_end, entity_end_key},
-    draft::Draft,
+    model::{
+        credentials::{encode_end, entity_end_key},
+        draft::Draft,
+    },
+    planning::view::View,
 };
 
 /// Long enough to walk to a rack, short enough to be forgotten.

@@ -1,15 +1,10 @@
-//! PGs whose loss the operator has not accepted: their health check, and the acceptance (decision 0630).
+//! Records the loss of PGs, and the operator's acceptance (decision 0630).
 
-use map::{LostPg, fs::FsMap, views::timestamp};
 use types::{Error, PgId, Release, Result};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    health::{Check, Severity},
-    view::{View, answer_status, pool_name},
-};
-use crate::draft::Draft;
+use super::{Arguments, output::answer_status};
+use crate::{model::draft::Draft, planning::view::View};
 
 /// Records the loss of a PG if all daemons know such records.
 pub(super) fn record(draft: &mut Draft, pg: PgId) -> Result<()> {
@@ -48,19 +43,4 @@ pub(super) fn accept(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     let change = draft.map().accept_lost_pgs(|lost| lost.pg == pg);
     draft.change(change)?;
     Ok(answer_status(format!("accepted the loss of pg {pg}")))
-}
-
-pub(super) fn check(view: &View<'_>) -> Option<Check> {
-    let map = view.map.map();
-    map.lost_pgs().next()?;
-    // `MDS_DAMAGE` reports a file system map that cannot be read.
-    let file_systems = FsMap::of(map).unwrap_or_default();
-    let describe = |LostPg { pg, recreated_ms, .. }| {
-        let user = file_systems.user_of(pg.pool).map(|user| format!(" of file system '{}'", user.name));
-        let (pool, user) = (pool_name(map, pg.pool), user.unwrap_or_default());
-        let event = if map.renewed_pgs.contains_key(&pg) { "was recreated empty" } else { "lost objects" };
-        format!("pg {pg} in pool '{pool}'{user} {event} at {}", timestamp(recreated_ms))
-    };
-    let detail: Vec<String> = map.lost_pgs().map(describe).collect();
-    Some(Check::new("PG_DATA_LOST", Severity::Warning, format!("{} pg(s) lost their data", detail.len()), detail))
 }

@@ -10,10 +10,13 @@ use wire::{CommandAnswer, CommandRequest};
 use super::{
     Arguments,
     families::mgr::RELAYED,
+    output::{answer_status, answer_value},
     parse,
-    view::{View, answer_status, answer_value},
 };
-use crate::{draft::Draft, entry::LogLevel};
+use crate::{
+    model::{draft::Draft, entry::LogLevel},
+    planning::view::View,
+};
 
 /// The leader's reply to a manager command that it has authorized and validated.
 #[derive(Serialize, Deserialize)]

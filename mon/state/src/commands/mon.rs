@@ -3,13 +3,14 @@
 use map::ManagerEntry;
 use replies::mon::{Address, Addresses, Manager, MgrMap, MonMap, Monitor, QuorumStatus};
 use serde_json::json;
-use types::{MonId, Result, config_keys::DASHBOARD_URL};
+use types::{Result, config_keys::DASHBOARD_URL};
 use wire::{CommandAnswer, CommandRequest};
 
 use super::{
     Arguments,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
+use crate::planning::view::{View, monitor_name, quorum_names};
 
 /// `mon stat` for daemons that the map does not list. The leader notes the sender's release for `versions`.
 pub(crate) const WATCH: &str = "mon watch";
@@ -18,16 +19,6 @@ pub(crate) const WATCH: &str = "mon watch";
 pub fn awaited_sequence(request: &CommandRequest) -> Option<u64> {
     let (_, arguments) = request.prefix.starts_with(WATCH).then(|| super::parse(request))?.ok()?;
     arguments.integer_if("after")
-}
-
-/// The name of a monitor, or its number when the map does not have it.
-pub(super) fn name_of(view: &View<'_>, id: MonId) -> String {
-    view.map.map().monitors.get(&id).map_or_else(|| id.to_string(), |monitor| monitor.name.clone())
-}
-
-/// The names of the monitors that agree at present.
-pub(super) fn quorum_names(view: &View<'_>) -> Vec<String> {
-    view.memory.quorum.members.iter().map(|id| name_of(view, *id)).collect()
 }
 
 pub(super) fn quorum_ranks(view: &View<'_>) -> Vec<u64> {
@@ -60,14 +51,14 @@ pub(super) fn backup(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 pub(super) fn mon_stat(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let map = view.map.map();
     let quorum = quorum_names(view);
-    let leader = view.memory.quorum.leader.map(|id| name_of(view, id));
+    let leader = view.memory.quorum.leader.map(|id| monitor_name(view, id));
     let mut answer = answer_json(&json!({
         "epoch": map.epoch,
         "num_mons": map.monitors.len(),
         "leader": leader,
         // Host agents read their records again only when this has changed.
         "sequence": view.state.sequence(),
-        "quorum": view.memory.quorum.members.iter().map(|id| json!({ "rank": id, "name": name_of(view, *id) })).collect::<Vec<_>>(),
+        "quorum": view.memory.quorum.members.iter().map(|id| json!({ "rank": id, "name": monitor_name(view, *id) })).collect::<Vec<_>>(),
     }));
     answer.status = format!(
         "{} mons, election epoch {}, leader {}, quorum {}",
@@ -84,7 +75,7 @@ pub(super) fn quorum_status(view: &View<'_>, _: &Arguments) -> Result<CommandAns
         election_epoch: view.memory.quorum.term,
         quorum: quorum_ranks(view),
         quorum_names: quorum_names(view),
-        quorum_leader_name: view.memory.quorum.leader.map(|id| name_of(view, id)),
+        quorum_leader_name: view.memory.quorum.leader.map(|id| monitor_name(view, id)),
         monmap: monmap(view),
     }))
 }

@@ -9,10 +9,12 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments,
-    mon::name_of,
-    view::{View, answer_json, answer_status},
+    output::{answer_json, answer_status},
 };
-use crate::{draft::Draft, roster::Roster};
+use crate::{
+    model::{draft::Draft, roster::Roster},
+    planning::view::{View, monitor_name},
+};
 
 /// Monitors of one cluster. More would only make each agreement slower; Ceph's users run at most seven.
 pub const MONITORS_MAX: usize = 15;
@@ -31,7 +33,7 @@ fn check_exists(view: &View<'_>, name: &str) -> Result<MonId> {
 
 /// The roster as it would be after what is planned already.
 fn planned_roster(view: &View<'_>, draft: &Draft) -> Result<Roster> {
-    let planned = draft.planned_keys().get(crate::state::reserved::ROSTER_KEY).and_then(Option::as_ref);
+    let planned = draft.planned_keys().get(crate::model::state::reserved::ROSTER_KEY).and_then(Option::as_ref);
     planned.map_or_else(|| Roster::of(view.state), Roster::decode)
 }
 
@@ -103,7 +105,7 @@ fn without(view: &View<'_>, gone: &BTreeSet<MonId>, are_removed: bool) -> Result
     let voters: Vec<MonId> =
         monitors.copied().filter(|id| roster.folder(*id).is_some() && !(are_removed && gone.contains(id))).collect();
     let answers = |id: &&MonId| view.memory.quorum.members.contains(id) && !gone.contains(id);
-    let answering = voters.iter().filter(answers).map(|id| name_of(view, *id)).collect();
+    let answering = voters.iter().filter(answers).map(|id| monitor_name(view, *id)).collect();
     Ok(Remainder { answering, needed: voters.len() / 2 + 1 })
 }
 

@@ -13,9 +13,12 @@ use wire::CommandAnswer;
 
 use super::{
     Arguments, df,
-    view::{View, add_keys, answer_json},
+    output::{add_keys, answer_json},
 };
-use crate::hierarchy;
+use crate::{
+    model::hierarchy,
+    planning::{usage, view::View},
+};
 
 const BILLION: u64 = 1_000_000_000;
 
@@ -35,7 +38,7 @@ pub(super) fn osd_df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
     let mut reply = json!(usage);
     add_keys(&mut reply["summary"], spread(view, &usage));
     if arguments.text_if("output_method") == Some("tree") {
-        let (tree, stores) = (views::osd_tree(view.map.map()), df::usages(view));
+        let (tree, stores) = (views::osd_tree(view.map.map()), usage::usages(view));
         let osds: BTreeMap<OsdId, &OsdUsage> = usage.nodes.iter().map(|row| (OsdId(row.id), row)).collect();
         let row = |node: &views::TreeNode| match hierarchy::osd_of(node.id) {
             Some(osd) => osds.get(&osd).map(|row| json!(row)),
@@ -86,7 +89,7 @@ fn spread(view: &View<'_>, usage: &OsdDf) -> Value {
 
 /// Ceph: the keys that begin with `kb` hold bytes in this reply.
 pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let usages = df::usages(view);
+    let usages = usage::usages(view);
     let rows = views::osd_dump(view.map.map()).osds.into_iter().map(|osd| {
         let usage = usages.get(&OsdId(osd.osd)).copied().unwrap_or_default();
         json!({

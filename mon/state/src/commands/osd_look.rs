@@ -10,10 +10,17 @@ use types::{Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, pg,
-    view::{View, answer_json, answer_value, is_unreported, items, object, reply},
+    Arguments,
+    output::{answer_json, answer_value, items, object, reply},
+    pg,
 };
-use crate::{hierarchy, services::failure, topology};
+use crate::{
+    model::hierarchy,
+    planning::{
+        failure, topology,
+        view::{View, is_unreported},
+    },
+};
 
 pub(super) fn counts(map: &ClusterMap) -> OsdStat {
     OsdStat {
@@ -62,9 +69,10 @@ pub(super) fn tree(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
 pub(super) fn dump(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let mut dump = json!(views::osd_dump(view.map.map()));
     dump["pools"] = json!(super::pool::details(view.map.map()));
-    dump["erasure_code_profiles"] = json!(super::erasure_profiles::all(view.map.map())?);
+    dump["erasure_code_profiles"] = json!(crate::planning::erasure_profiles::all(view.map.map())?);
     for (row, (osd, state)) in items(&mut dump["osd_xinfo"]).zip(&view.map.osds) {
-        row["old_weight"] = json!(super::former_weights::of(view, *osd, state).map_or(0.0, Weight::as_fraction));
+        row["old_weight"] =
+            json!(crate::planning::former_weights::of(view, *osd, state).map_or(0.0, Weight::as_fraction));
         // An OSD has none of the feature bits of Ceph's protocol.
         row["features"] = 0.into();
         row["laggy_probability"] = json!(failure::lagginess(view.now, view.memory, *osd));

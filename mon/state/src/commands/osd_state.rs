@@ -1,24 +1,20 @@
 //! Commands that change what OSDs are: in, out, down, lost, gone; and the cluster's flags and fill levels.
 
-use std::{collections::BTreeSet, fmt::Write, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc};
 
-use map::{Change, ClusterFlags, Death, FullRatios, OsdState, Weight};
+use map::{Change, ClusterFlags, Death, FullRatios, Weight};
 use types::{Error, OsdId, Result};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments, former_weights, osd_look,
-    view::{View, answer_status},
+use super::{Arguments, osd_look, output::answer_status};
+use crate::{
+    health::osds::flag_names,
+    model::{
+        draft::{Draft, osd_state},
+        hierarchy,
+    },
+    planning::{former_weights, view::View},
 };
-use crate::{draft::Draft, hierarchy};
-
-pub(super) fn osd_state(draft: &Draft, osd: OsdId) -> Result<&OsdState> {
-    draft
-        .map()
-        .osds
-        .get(&osd)
-        .ok_or_else(|| Error::not_found(format!("osd.{osd} does not exist; `osd ls` lists the OSDs")))
-}
 
 /// Joins what happened to each of several OSDs into one sentence.
 fn join(sentences: &[String]) -> CommandAnswer {
@@ -102,7 +98,7 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
         }
         draft.change(Change::OsdRemove { osd: *osd })?;
         former_weights::forget(view, draft, *osd);
-        super::remove_entity(view.state, draft, &types::EntityName::osd(*osd));
+        crate::model::credentials::remove_entity(view.state, draft, &types::EntityName::osd(*osd));
         done.push(format!("removed osd.{osd}"));
     }
     Ok(join(&done))
@@ -136,7 +132,7 @@ pub(super) fn purge(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         check_safe_to_destroy(view, arguments, osd)?;
         draft.change(Change::OsdRemove { osd })?;
         former_weights::forget(view, draft, osd);
-        super::remove_entity(view.state, draft, &types::EntityName::osd(osd));
+        crate::model::credentials::remove_entity(view.state, draft, &types::EntityName::osd(osd));
     }
     if hierarchy::contains_osd(&draft.map().crush, osd) {
         let mut crush = crush::CrushMap::clone(&draft.map().crush);
@@ -178,16 +174,6 @@ fn change_flag(draft: &mut Draft, flag: ClusterFlags, on: bool) -> Result<()> {
     let present = draft.map().flags;
     let flags = if on { ClusterFlags(present.0 | flag.0) } else { ClusterFlags(present.0 & !flag.0) };
     if flags == present { Ok(()) } else { draft.change(Change::Flags(flags)) }
-}
-
-/// The flags' names, separated by commas.
-pub(super) fn flag_names(flags: ClusterFlags) -> String {
-    let mut names = String::new();
-    for (name, _) in ClusterFlags::NAMES.iter().filter(|(_, flag)| flags.contains(*flag)) {
-        let comma = if names.is_empty() { "" } else { "," };
-        write!(names, "{comma}{name}").expect("a string takes every text");
-    }
-    names
 }
 
 pub(super) fn set_flag(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -10,9 +10,12 @@ use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 
 use super::{
     Arguments,
-    view::{View, answer_json, answer_status, is_unreported, pool_by_name},
+    output::{answer_json, answer_status},
 };
-use crate::draft::Draft;
+use crate::{
+    model::draft::Draft,
+    planning::view::{View, is_unreported, pool_by_name},
+};
 
 /// What a set looks like in JSON: a hole is Ceph's 2147483647.
 const NONE: u32 = 0x7fff_ffff;

@@ -9,9 +9,11 @@ use types::{OsdId, PoolId, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, df, pg, pool_activity,
-    view::{View, add_keys, answer_json},
+    Arguments,
+    output::{add_keys, answer_json},
+    pg, pool_activity,
 };
+use crate::planning::{usage, view::View};
 
 pub(super) const SECTIONS: &[&str] = &["all", "pgs", "pgs_brief", "pools", "osds"];
 
@@ -66,7 +68,7 @@ fn pools(view: &View<'_>) -> Value {
     for space in &view.memory.space.pgs {
         *omap_bytes.entry(space.pg.pool).or_default() += space.omap_bytes;
     }
-    let sums = df::pool_sums(view);
+    let sums = usage::pool_sums(view);
     let rows = view.map.pools.values().map(|pool| {
         let (objects, bytes) = sums.get(&pool.id).copied().unwrap_or_default();
         let omap_copies = (0..pool.size as usize).filter(|position| pool.holds_omap(*position)).count().max(1) as u64;
@@ -98,7 +100,7 @@ fn pools(view: &View<'_>) -> Value {
 fn osds(view: &View<'_>) -> Value {
     let reported = view.digest().into_iter().flat_map(|digest| &digest.osds);
     let pgs: BTreeMap<OsdId, u32> = reported.map(|row| (row.osd, row.pgs)).collect();
-    let rows = df::usages(view).into_iter().map(|(osd, usage)| {
+    let rows = usage::usages(view).into_iter().map(|(osd, usage)| {
         let available = usage.total_bytes.saturating_sub(usage.used_bytes);
         // One database holds the omaps and all other metadata, so the two parts add up to its size.
         let omap = view.memory.space.omap_bytes.get(&osd).map_or(0, |bytes| usage.metadata_bytes.min(*bytes));

@@ -4,10 +4,8 @@ use replies::pg::{Pg, StuckPgs};
 use types::{Error, OsdId, Result};
 use wire::{CommandAnswer, PgStateFlags};
 
-use super::{
-    Arguments, pg,
-    view::{View, answer_json},
-};
+use super::{Arguments, output::answer_json, pg};
+use crate::planning::view::View;
 
 /// What a row must be to be shown.
 struct Filter<'a> {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use map::{
     COMPRESSION_ALGORITHM, COMPRESSION_MODE, COMPRESSION_OPTIONS, COMPRESSION_REQUIRED_RATIO, Change, ClusterMap, Pool,
-    PoolCompression, PoolFlags, PoolKind, PoolOptions, check_compression_option,
+    PoolCompression, PoolFlags, PoolOptions, check_compression_option,
 };
 use protection::Stage;
 use serde_json::{Value, json};
@@ -15,24 +15,20 @@ use types::{Error, Result, limits, parse_size};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, erasure_pools, pool_users,
-    suggest::nearest,
-    view::{View, answer_json, answer_status, answer_value, pool_by_name},
+    Arguments, erasure_pools,
+    output::{answer_json, answer_status, answer_value},
+    pool_users,
 };
 use crate::{
-    draft::Draft,
-    hierarchy,
-    services::{
+    model::{draft::Draft, hierarchy, suggest::nearest},
+    planning::{
         autoscale::{self, Wishes},
         failure_domain::{self, Domain, Wish},
+        pools::{DEFAULT_RULE, aim_at_pg_num, blank, check_pgs_per_osd, remove, resize},
+        view::{View, pool_by_name},
     },
-    settings::Settings,
 };
 
-/// The placement rule of new pools, where there are hosts enough.
-const DEFAULT_RULE: u32 = 0;
-/// Ceph's number of the hash that places names: rjenkins.
-const OBJECT_HASH_RJENKINS: u32 = 2;
 /// Applications of one pool; Ceph's `MAX_POOL_APPLICATIONS`.
 const APPLICATIONS_MAX: usize = 4;
 /// Settings of one application in one pool; Ceph's `MAX_POOL_APPLICATION_KEYS`.
@@ -60,11 +56,6 @@ const SETTINGS: &[&str] = &[
 /// Ceph: the value that makes a pool forget one of its options.
 const UNSET: &str = "unset";
 
-/// Ceph: min_size is size - size / 2 unless it is set.
-fn min_size_of(size: u32) -> u32 {
-    size - size / 2
-}
-
 pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.text("pool");
     check_name(name)?;
@@ -88,32 +79,6 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     draft.change(Change::PoolSet(Arc::clone(&pool)))?;
     let notes = if is_erasure { erasure_pools::review(draft.map(), &pool, arguments)? } else { String::new() };
     Ok(answer_status(format!("pool '{name}' created{notes}")))
-}
-
-/// The next pool of a map, replicated and without options.
-pub(crate) fn blank(map: &ClusterMap, name: &str, size: u32, pg_num: u32) -> Pool {
-    Pool {
-        id: map.pool_next,
-        name: name.to_owned(),
-        kind: PoolKind::Replicated,
-        size,
-        min_size: min_size_of(size),
-        crush_rule: DEFAULT_RULE,
-        object_hash: OBJECT_HASH_RJENKINS,
-        pg_num,
-        pgp_num: pg_num,
-        resizing: map::Resizing::default(),
-        flags: PoolFlags::HASHPSPOOL,
-        quota_bytes: 0,
-        quota_objects: 0,
-        applications: BTreeMap::new(),
-        snapshot_sequence: 0,
-        snapshots: BTreeMap::new(),
-        removed_snapshots: types::SnapshotRanges::default(),
-        options: PoolOptions::new(),
-        created: map.epoch,
-        changed: map.epoch,
-    }
 }
 
 fn with_replicated_rule(draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<Pool> {
@@ -147,23 +112,6 @@ pub(super) fn rule_by_name(map: &ClusterMap, name: &str) -> Result<u32> {
         let names: Vec<&str> = map.crush.rules().filter_map(|(id, _)| map.crush.rule_name(id)).collect();
         Error::not_found(format!("CRUSH rule `{name}` does not exist; the rules are {}", names.join(", ")))
     })
-}
-
-/// Ceph: `mon_max_pg_per_osd`, over the OSDs that are in, but as if there were enough for one copy each.
-pub(crate) fn check_pgs_per_osd(settings: &Settings, map: &ClusterMap, more: u64) -> Result<()> {
-    let present: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num_target()) * u64::from(pool.size)).sum();
-    let osds_in = map.osds.values().filter(|osd| osd.is_in()).count();
-    let osds = u64::try_from(osds_in).unwrap_or(u64::MAX).max(u64::from(settings.pool_default_size()));
-    let most = osds.saturating_mul(u64::from(settings.pgs_per_osd_max()));
-    if present + more > most {
-        return Err(Error::invalid(format!(
-            "{more} more PG replicas would make {} on {osds} OSDs, which exceeds the limit of {} per OSD \
-             (mon_max_pg_per_osd); choose fewer PGs",
-            present + more,
-            settings.pgs_per_osd_max()
-        )));
-    }
-    Ok(())
 }
 
 pub(super) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -207,15 +155,6 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     let pool = Arc::clone(pool);
     remove(view, draft, &pool)?;
     Ok(answer_status(format!("pool '{name}' removed")))
-}
-
-/// Removes a pool and all its data, without any check.
-pub(crate) fn remove(view: &View<'_>, draft: &mut Draft, pool: &Pool) -> Result<()> {
-    draft.map().drop_snapshot_archive(pool.id).into_iter().try_for_each(|change| draft.change(change))?;
-    super::snapshot_times::forget_pool(view, draft, pool.id);
-    super::pool_snapshots::owners::forget_pool(view, draft, pool.id);
-    draft.change(Change::PoolRemove(pool.id))?;
-    erasure_pools::remove_rule(draft, pool)
 }
 
 pub(super) fn rename(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -283,7 +222,7 @@ pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
     Ok(answer_json(&answer))
 }
 
-pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(crate) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut pool = Pool::clone(pool_by_name(draft.map(), arguments.text("pool"))?);
     let (name, value) = (arguments.text("var"), arguments.text("val"));
     let (is_erasure, mut note) = (pool.erasure().is_some(), "");
@@ -392,20 +331,6 @@ fn set_pg_num(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Ar
     Ok(answer_status(sentence))
 }
 
-/// Sets what the pool's numbers are to become, if its devices can bear it.
-pub(crate) fn aim_at_pg_num(settings: &Settings, map: &ClusterMap, pool: &mut Pool, wanted: u32) -> Result<()> {
-    let more = u64::from(wanted.saturating_sub(pool.pg_num_target())) * u64::from(pool.size);
-    if more > 0 {
-        check_pgs_per_osd(settings, map, more)?;
-    }
-    // Ceph: pgp_num follows while it is the same, and is the operator's where it differs.
-    if pool.pgp_num_target() == pool.pg_num_target() || pool.pgp_num_target() > wanted {
-        pool.resizing.pgp_num_target = Some(wanted);
-    }
-    pool.resizing.pg_num_target = Some(wanted);
-    Ok(())
-}
-
 fn set_size(view: &View<'_>, draft: &mut Draft, pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
     let value = arguments.text("val");
     let size = number("size", value, 1, limits::POOL_SIZE_MAX)?;
@@ -418,32 +343,6 @@ fn set_size(view: &View<'_>, draft: &mut Draft, pool: Pool, arguments: &Argument
     let id = pool.id;
     resize(view, draft, pool, size)?;
     Ok(answer_status(format!("set pool {id} size to {value}")))
-}
-
-/// Stores a replicated pool with another size, and the `min_size` that follows from it.
-pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, mut pool: Pool, size: u32) -> Result<()> {
-    if size > pool.size {
-        let more = u64::from(pool.pg_num) * u64::from(size - pool.size);
-        check_pgs_per_osd(view.settings, draft.map(), more)?;
-    }
-    pool.size = size;
-    pool.min_size = min_size_of(size);
-    let id = pool.id;
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    // Exceptions that name more OSDs than the pool has copies now would be wrong; placement makes new ones if needed.
-    let most = usize::try_from(size).unwrap_or(usize::MAX);
-    let of_pool = |table: &BTreeMap<types::PgId, Vec<types::OsdId>>| {
-        let longer = table.iter().filter(|(pg, set)| pg.pool == id && set.len() > most);
-        longer.map(|(pg, _)| *pg).collect::<Vec<_>>()
-    };
-    let (temporary, upmaps) = (of_pool(&draft.map().pg_temp), of_pool(&draft.map().pg_upmap));
-    for pg in temporary {
-        draft.change(Change::PgTemp(pg, None))?;
-    }
-    for pg in upmaps {
-        draft.change(Change::PgUpmap(pg, None))?;
-    }
-    Ok(())
 }
 
 fn number(name: &str, text: &str, min: u32, max: u32) -> Result<u32> {
@@ -577,7 +476,7 @@ pub(super) fn application_get(view: &View<'_>, arguments: &Arguments) -> Result<
                 }
             }
         }
-        None => super::view::object(map.pools.values().map(|pool| (pool.name.clone(), json!(pool.applications)))),
+        None => super::output::object(map.pools.values().map(|pool| (pool.name.clone(), json!(pool.applications)))),
     };
     Ok(answer_json(&answer))
 }

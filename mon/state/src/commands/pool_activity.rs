@@ -6,8 +6,12 @@ use types::{PoolId, Result};
 use wire::{CommandAnswer, PoolActivity};
 
 use super::{
-    Arguments, df,
-    view::{View, add_keys, answer_json, pool_by_name},
+    Arguments,
+    output::{add_keys, answer_json},
+};
+use crate::planning::{
+    usage,
+    view::{View, pool_by_name},
 };
 
 pub(super) fn activity<'v>(view: &'v View<'_>, pool: PoolId) -> Option<&'v PoolActivity> {
@@ -52,7 +56,7 @@ fn describe(activity: &PoolActivity, objects: u64, copies: u64) -> Value {
 }
 
 pub(super) fn pool_stats(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
-    let (map, sums) = (view.map.map(), df::pool_sums(view));
+    let (map, sums) = (view.map.map(), usage::pool_sums(view));
     let pools: Vec<_> = match arguments.text_if("pool_name") {
         Some(name) => vec![pool_by_name(map, name)?],
         None => map.pools.values().collect(),

@@ -13,11 +13,11 @@ use types::{Epoch, Error, Release, Result, SnapshotId, limits};
 use wire::CommandAnswer;
 
 use self::owners::Removal;
-use super::{
-    Arguments,
-    view::{View, answer_json, pool_by_name},
+use super::{Arguments, output::answer_json};
+use crate::{
+    model::draft::Draft,
+    planning::view::{View, pool_by_name},
 };
-use crate::draft::Draft;
 
 /// Bytes of the names of all snapshots of one pool. With [`REMOVED_RANGES_MAX`] a pool's record stays within the map's
 /// bound of 1 MiB.
@@ -66,7 +66,7 @@ pub(super) fn remove_named(_: &View<'_>, draft: &mut Draft, arguments: &Argument
     let found = pool.snapshots.iter().find(|(_, present)| *present == name).map(|(id, _)| SnapshotId(*id));
     let Some(id) = found else {
         let names = pool.snapshots.values().map(String::as_str);
-        let hint = super::suggest::nearest(name, names).map(|other| format!("; did you mean '{other}'?"));
+        let hint = crate::model::suggest::nearest(name, names).map(|other| format!("; did you mean '{other}'?"));
         return Err(Error::not_found(format!(
             "pool '{}' has no snapshot '{name}'{}",
             pool.name,

@@ -9,10 +9,8 @@ use replies::{
 use types::Result;
 use wire::{CommandAnswer, CopyProgress};
 
-use super::{
-    Arguments,
-    view::{View, answer_json},
-};
+use super::{Arguments, output::answer_json};
+use crate::planning::view::View;
 
 /// Ceph names events by random ids; there is one at most, so that a word is enough.
 const COPYING: &str = "copying";

@@ -1,27 +1,30 @@
-//! `protection`: what the cluster survives, the goal, and the health check that compares the two.
+//! `protection`: what the cluster survives, and the goal.
 
 use std::collections::BTreeMap;
 
 use protection::{
-    Copies, Goal, Growth, Level, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
+    Copies, Goal, Growth, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
 };
 use serde::Serialize;
 use types::{Error, PoolId, Release, Result};
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, df, dry_run,
-    health::{Check, Severity},
+    Arguments,
+    output::{answer_status, answer_value, reply, short_list},
     table::DRY_RUN,
-    view::{View, answer_status, answer_value, reply, short_list},
 };
 use crate::{
-    draft::{Draft, preview},
-    services::{
-        planner::{self, Request, is_default_size_reduced},
-        protection::{Record, conclude, pool_shortfalls},
+    health::goal::shortfalls,
+    model::draft::{Draft, preview},
+    planning::{
+        movement,
+        planner::{self, Request},
+        protection::{Record, conclude},
+        topology::{Hardware, hardware},
+        usage,
+        view::View,
     },
-    topology::{Hardware, MONITORS, hardware},
 };
 
 /// The most hosts and daemons that the line `down` names.
@@ -51,56 +54,12 @@ struct PoolReport<'a> {
     levels: Option<&'a Survival>,
 }
 
-/// Everything that keeps the cluster from its goal.
-fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
-    unfinished_move(view, record).into_iter().chain(missing_copies(view, record, hardware)).collect()
-}
-
-fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
-    planner::moving_pools(view.map).next()?;
-    let goal = if record.stated { record.goal.to_string() } else { "auto".to_owned() };
-    let has_target = view.map.pools.values().any(|pool| Stage::of(pool).is_some_and(Stage::is_target));
-    let option = if has_target { " --erasure" } else { "" };
-    Some(format!(
-        "the S3 data has not finished moving; unless `ika job ls` shows that move, repeat `ika protection set {goal}{option}`"
-    ))
-}
-
-fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
-    let topology = &hardware.topology;
-    let Some(level) = record.goal.level() else { return Vec::new() };
-    if !topology.levels().contains(&level) {
-        return vec![format!("no OSD is in a {level}; `ika osd crush move HOST {level}=NAME` places a host")];
-    }
-    let (mut shortfalls, _) = pool_shortfalls(view, record, view.memory.assessor.pools(view, topology));
-    if shortfalls.is_empty() && !record.reached {
-        shortfalls.push("waiting for PG statistics that confirm the copies".to_owned());
-    }
-    // A single host has one monitor, so only its keys must outlast a disk.
-    let required = |name: &str, holds_data: bool| holds_data || (name == MONITORS && level > Level::Disk);
-    for service in topology.services.iter().filter(|service| required(&service.name, service.holds_data)) {
-        let finding = service.worst(level);
-        if finding.verdict < Verdict::KeepsServing {
-            let lost = finding.domain.map(|domain| format!("without {level} {domain}, ")).unwrap_or_default();
-            let remedy = match level {
-                Level::Disk => "three monitors must run, or a server needs directories on two disks".to_owned(),
-                _ if !hardware.absent_monitors.is_empty() => {
-                    format!("start or reconnect {}", hardware.absent_monitors.join(", "))
-                }
-                _ => format!("three monitors must run in different {level}s"),
-            };
-            shortfalls.push(format!("{lost}{}; {remedy}", finding.cause));
-        }
-    }
-    shortfalls
-}
-
 /// Whether the S3 data has left a pool, and current statistics show that nothing remains in it.
 fn is_emptied(view: &View<'_>, id: PoolId) -> bool {
     view.map.pools.get(&id).is_some_and(|pool| {
         Stage::of(pool) == Some(Stage::Retired)
             && view.memory.assessor.has_all_copies(view, pool)
-            && df::pool_sums(view).get(&id).is_none_or(|sums| *sums == (0, 0))
+            && usage::pool_sums(view).get(&id).is_none_or(|sums| *sums == (0, 0))
     })
 }
 
@@ -114,32 +73,8 @@ fn summarize(view: &View<'_>, record: &Record, hardware: &Hardware) -> Summary {
 }
 
 /// The key `protection` of `status`.
-pub(super) fn summary(view: &View<'_>) -> Result<Summary> {
+pub(crate) fn summary(view: &View<'_>) -> Result<Summary> {
     Ok(summarize(view, &Record::of(view.state)?, &*hardware(view)?))
-}
-
-pub(super) fn check(view: &View<'_>) -> Option<Check> {
-    let find = || -> Result<(String, Vec<String>)> {
-        let record = Record::of(view.state)?;
-        let summary = format!("the protection goal `{}` is not met", record.goal);
-        if record.goal == Goal::None {
-            return Ok((summary, unfinished_move(view, &record).into_iter().collect()));
-        }
-        Ok((summary, shortfalls(view, &record, &*hardware(view)?)))
-    };
-    let (summary, detail) =
-        find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));
-    (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
-}
-
-/// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen
-/// the default size and the cluster has no disk for a further replica.
-pub(super) fn accepts_default_size(view: &View<'_>) -> bool {
-    let size = view.settings.pool_default_size();
-    let is_reduced = is_default_size_reduced(view);
-    let has_no_spare_disk = || hardware(view).is_ok_and(|hardware| hardware.disks <= size as usize);
-    Record::of(view.state).is_ok_and(|record| record.stated && record.goal == Goal::None)
-        || (view.map.daemons_support(Release::FIFTH) && is_reduced && has_no_spare_disk())
 }
 
 fn words(verdict: Verdict) -> &'static str {
@@ -207,7 +142,7 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     reply(report.text(), &report)
 }
 
-pub(super) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
+pub(crate) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     answer_value(&hardware(view)?.topology)
 }
 
@@ -255,7 +190,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     let request = Request::Goal { stated, is_erasure: arguments.is_confirmed("erasure") };
     let mut lines = planner::plan(view, draft, request)?.lines;
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
-    if view.pg_count() <= dry_run::GROUPS_MAX {
+    if view.pg_count() <= movement::GROUPS_MAX {
         let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
         let [survival, strict] = outlook(draft, topology)?;
         let daemons = if hardware.expected.is_some() { " and the new hosts' daemons running" } else { "" };

@@ -1,4 +1,4 @@
-//! Commands and health checks of the upgrade gate.
+//! Commands of the upgrade gate.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,14 @@ use wire::{CommandAnswer, CommandRequest};
 
 use super::{
     Arguments,
-    health::{Check, Severity},
+    output::{answer_status, reply, short_list},
     parse,
     table::CONFIRM,
-    view::{View, answer_status, reply, short_list},
 };
 use crate::{
-    draft::Draft,
-    releases::{RunningDaemon, ServiceKind},
+    model::draft::Draft,
+    planning::view::View,
+    reports::releases::{RunningDaemon, ServiceKind},
 };
 
 /// Maximum number of daemons that an error message names.
@@ -199,29 +199,4 @@ pub(super) fn set_min_compat_client(
 
 pub(super) fn get_min_compat_client(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     reply("", &view.map.require_min_compat_client())
-}
-
-/// All daemons are upgraded, but the gate is still low.
-pub(super) fn upgrade_finished(view: &View<'_>) -> Option<Check> {
-    let current = Release::CURRENT;
-    if view.map.daemons_support(current) {
-        return None;
-    }
-    let daemons = view.memory.releases.running(view.map);
-    daemons.iter().all(|daemon| daemon.release >= Some(current)).then(|| {
-        let summary =
-            format!("all daemons run release {current}, but require_osd_release is {}", view.map.require_osd_release);
-        let detail =
-            format!("run `ika osd require-osd-release {current}` to complete the upgrade; this cannot be undone");
-        Check::new("OSD_UPGRADE_FINISHED", Severity::Warning, summary, vec![detail])
-    })
-}
-
-/// Daemons that try to join with a release below the gate. Programs of the first release do not log the refusal.
-pub(super) fn old_daemons(view: &View<'_>) -> Option<Check> {
-    let required = view.map.require_osd_release;
-    let line = |(name, release)| format!("{name} runs release {release}; upgrade it to release {required} or later");
-    let detail: Vec<String> = view.memory.releases.refused(view.now).map(line).collect();
-    let summary = format!("{} daemon(s) are refused because they are older than require_osd_release", detail.len());
-    (!detail.is_empty()).then(|| Check::new("DAEMON_OLD_VERSION", Severity::Warning, summary, detail))
 }

@@ -6,18 +6,17 @@ use std::collections::BTreeMap;
 
 use map::Pool;
 use replies::pool::PoolSnapshot;
-use types::{Error, PoolId, Release, Result, SnapshotId};
+use types::{Error, Release, Result, SnapshotId};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    view::{View, answer_value, pool_by_name},
+use super::{Arguments, output::answer_value};
+use crate::{
+    model::{draft::Draft, entry::encode_json},
+    planning::{
+        snapshot_records::times_key,
+        view::{View, pool_by_name},
+    },
 };
-use crate::{draft::Draft, entry::encode_json};
-
-fn key(pool: PoolId) -> String {
-    format!("monitors/snapshot-times/{pool}")
-}
 
 fn decode(stored: Option<&bytes::Bytes>) -> Result<BTreeMap<u64, u64>> {
     let times = stored.map(|stored| serde_json::from_slice(stored)).transpose();
@@ -29,23 +28,17 @@ fn decode(stored: Option<&bytes::Bytes>) -> Result<BTreeMap<u64, u64>> {
 /// Records a new snapshot, and forgets the removed ones.
 pub(super) fn record(view: &View<'_>, draft: &mut Draft, pool: &Pool, id: SnapshotId) -> Result<()> {
     if draft.map().daemons_support(Release::FOURTH) {
-        let mut times = decode(draft.key(view.state, &key(pool.id)))?;
+        let mut times = decode(draft.key(view.state, &times_key(pool.id)))?;
         times.retain(|id, _| pool.snapshots.contains_key(id));
         times.insert(id.0, draft.time.now_ms());
-        draft.set_key(key(pool.id), Some(encode_json(&times)));
+        draft.set_key(times_key(pool.id), Some(encode_json(&times)));
     }
     Ok(())
 }
 
-pub(super) fn forget_pool(view: &View<'_>, draft: &mut Draft, pool: PoolId) {
-    if draft.key(view.state, &key(pool)).is_some() {
-        draft.set_key(key(pool), None);
-    }
-}
-
 pub(super) fn list(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let pool = pool_by_name(view.map.map(), arguments.text("pool"))?;
-    let times = decode(view.state.keys().get(&key(pool.id)))?;
+    let times = decode(view.state.keys().get(&times_key(pool.id)))?;
     let listed = pool.snapshots.iter().map(|(id, name)| PoolSnapshot::new(*id, name.clone(), times.get(id).copied()));
     answer_value(&listed.collect::<Vec<_>>())
 }

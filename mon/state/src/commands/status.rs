@@ -11,9 +11,11 @@ use types::Result;
 use wire::CommandAnswer;
 
 use super::{
-    Arguments, df, health, mon, osd_look, pg, progress,
-    view::{View, add_keys, answer_json},
+    Arguments, df, health_mute, mon, osd_look,
+    output::{add_keys, answer_json},
+    pg, progress,
 };
+use crate::planning::view::{self, View};
 
 /// Ceph's fields, and ika's own.
 #[derive(Serialize)]
@@ -30,11 +32,11 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let managers = &map.managers;
     let status = Status {
         fsid: map.cluster.to_string(),
-        health: health::report(view)?,
+        health: health_mute::report(view)?,
         election_epoch: view.memory.quorum.term,
         quorum: mon::quorum_ranks(view),
-        quorum_names: mon::quorum_names(view),
-        quorum_leader_name: view.memory.quorum.leader.map(|id| mon::name_of(view, id)),
+        quorum_names: view::quorum_names(view),
+        quorum_leader_name: view.memory.quorum.leader.map(|id| view::monitor_name(view, id)),
         monmap: MonSummary { epoch: map.epoch.0, num_mons: map.monitors.len(), mons: mon::monmap(view).mons },
         osdmap: osd_look::counts(map),
         pgmap: pgmap(view),

@@ -5,12 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use types::{EntityName, Error, OsdId, Result, Time};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments,
+use super::{Arguments, output::answer_status};
+use crate::{
     health::{Check, Severity},
-    view::{View, answer_status},
+    model::state::State,
+    planning::view::View,
 };
-use crate::state::State;
 
 pub(crate) const REPORT: &str = "mon report-full-disk";
 /// An OSD repeats its report every 2 s.
@@ -41,7 +41,7 @@ pub(super) fn noted(_: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_status("noted"))
 }
 
-pub(super) fn check(view: &View<'_>) -> Option<Check> {
+pub(crate) fn check(view: &View<'_>) -> Option<Check> {
     let recent = view.memory.full_disks.0.iter().filter(|(_, (at, _))| view.now.since(*at) < LIFETIME);
     let (hosts, detail): (Vec<&str>, Vec<String>) = recent
         .map(|(host, (_, free_bytes))| {

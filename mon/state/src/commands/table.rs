@@ -9,8 +9,8 @@ use replies::commands::{Argument, Description};
 use types::Result;
 use wire::CommandAnswer;
 
-use super::{arguments::Arguments, view::View};
-use crate::draft::Draft;
+use super::arguments::Arguments;
+use crate::{model::draft::Draft, planning::view::View};
 
 /// What an argument may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -2,16 +2,15 @@
 
 use protection::records::{TokenReport, VAULT_TOKEN_PREFIX};
 
-use super::{
-    health::{Check, Severity},
-    jobs::{below, unreadable},
-    view::View,
+use crate::{
+    health::{Check, Severity, jobs::unreadable},
+    planning::view::{View, below},
 };
 
 /// A gateway repeats its report every five minutes. An older one is from a gateway that has stopped.
 const REPORT_AGE_MAX_MS: u64 = 15 * 60_000;
 
-pub(super) fn check(view: &View<'_>) -> Option<Check> {
+pub(crate) fn check(view: &View<'_>) -> Option<Check> {
     let now_ms = view.memory.clock.at(view.now).now_ms();
     let (mut detail, mut invalid) = (Vec::new(), None);
     for (key, value) in below(view, VAULT_TOKEN_PREFIX) {

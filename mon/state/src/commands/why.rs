@@ -3,20 +3,20 @@
 //! Ceph has no such command. Every finding follows from the map and the manager's statistics. For what only a daemon
 //! knows, a finding names the command that asks it.
 
-mod checks;
-
 use map::{ClusterFlags, Pool, PoolFlags};
 use replies::cluster::Finding;
 use types::{Error, ObjectName, OsdId, PgId, Result};
 use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 
-use super::{
-    Arguments,
-    arguments::parse_osd,
-    cluster_log, df, health,
-    view::{View, answer_value, pool_by_name},
+use super::{Arguments, arguments::parse_osd, cluster_log, output::answer_value};
+use crate::{
+    health::{self, table},
+    model::{availability, hierarchy},
+    planning::{
+        usage,
+        view::{View, pool_by_name},
+    },
 };
-use crate::{availability, hierarchy};
 
 /// Lines of the cluster log that are shown as evidence.
 const LOG_LINES: usize = 3;
@@ -28,9 +28,9 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 fn of_health(view: &View<'_>) -> Vec<Finding> {
     let explain = |mut check: health::Check| {
         if check.detail.iter().all(|line| line.starts_with("pg ")) {
-            health::shorten_pg_list(&mut check.detail, "`ika health detail` lists more PGs".to_owned());
+            health::pgs::shorten_pg_list(&mut check.detail, "`ika health detail` lists more PGs".to_owned());
         }
-        let known = checks::find(check.code).map(|known| (known.effect, known.next));
+        let known = table::find(check.code).map(|known| (known.effect, known.next));
         let (meaning, next) = known.unwrap_or(("", "ika health detail"));
         Finding {
             says: format!("{}: {}: {meaning}", check.code, check.summary),
@@ -42,7 +42,7 @@ fn of_health(view: &View<'_>) -> Vec<Finding> {
 }
 
 /// Explains a check, whether or not it is raised.
-fn of_check(view: &View<'_>, check: &checks::Explanation) -> Vec<Finding> {
+fn of_check(view: &View<'_>, check: &table::Explanation) -> Vec<Finding> {
     let raised = of_health(view).into_iter().find(|found| found.says.starts_with(&format!("{}: ", check.code)));
     vec![
         raised.unwrap_or_else(|| finding(format!("the monitors do not report {} now", check.code), "")),
@@ -67,7 +67,7 @@ fn of_slow(view: &View<'_>) -> Vec<Finding> {
     ];
     let mut findings = of_health(view);
     findings.retain(|finding| SLOW.iter().any(|code| finding.says.starts_with(&format!("{code}: "))));
-    findings.extend(super::symptoms::stuck_osds(view));
+    findings.extend(health::symptoms::stuck_osds(view));
     let Some(digest) = view.fresh_digest() else { return findings };
     for osd in digest.osds.iter().filter(|osd| osd.slow_ops > 0) {
         let says =
@@ -101,12 +101,12 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     if state.up {
         findings.push(finding(format!("osd.{osd} has been up since epoch {}", state.up_from), ""));
-        findings.extend(super::symptoms::findings(view, osd));
-    } else if let Some(cause) = super::symptoms::down_cause(view, osd) {
+        findings.extend(health::symptoms::findings(view, osd));
+    } else if let Some(cause) = health::symptoms::down_cause(view, osd) {
         findings.push(Finding {
             says: format!("osd.{osd} has been down since epoch {} although it runs: {cause}", state.down_at),
             evidence: log_of(view, &format!("osd.{osd}")),
-            next: super::symptoms::down_advice(view, osd),
+            next: health::symptoms::down_advice(view, osd),
         });
     } else {
         let says = if state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0 {
@@ -127,11 +127,11 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
             next: format!("check the OSD's log on host {} and start the OSD", state.host),
         });
     }
-    let drain_step = crate::services::drain::describe(view).remove(&osd);
+    let drain_step = crate::planning::drain::describe(view).remove(&osd);
     match (state.is_in(), state.weight_before_out) {
         (true, _) => findings.extend(drain_step.map(|step| finding(step, ""))),
         (false, _) if let Some(step) = drain_step => {
-            let advice = super::symptoms::replacement_advice(map, osd);
+            let advice = health::symptoms::replacement_advice(map, osd);
             findings.push(finding(step, format!("{advice}; `ika osd out {osd}` keeps the OSD out until then")));
         }
         (false, Some(_)) => findings.push(finding(
@@ -149,7 +149,7 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     if !hierarchy::contains_osd(&map.crush, osd) {
         findings.push(finding("the OSD is not in the CRUSH hierarchy, so it receives no data", "ika osd tree"));
     }
-    if let Some(usage) = df::usages(view).get(&osd).filter(|usage| usage.total_bytes > 0) {
+    if let Some(usage) = usage::usages(view).get(&osd).filter(|usage| usage.total_bytes > 0) {
         let permille = u128::from(usage.used_bytes) * 1000 / u128::from(usage.total_bytes);
         if permille >= u128::from(map.full_ratios.nearfull_permille) {
             findings
@@ -244,7 +244,7 @@ fn of_pg(view: &View<'_>, pg: PgId) -> Result<Vec<Finding>> {
 fn of_pool(view: &View<'_>, name: &str) -> Result<Vec<Finding>> {
     let map = view.map.map();
     let pool = pool_by_name(map, name)?;
-    let mut findings = Vec::from_iter(of_placement(view, pool, health::inactive_pgs(view).collect::<Vec<_>>()));
+    let mut findings = Vec::from_iter(of_placement(view, pool, health::pgs::inactive_pgs(view).collect::<Vec<_>>()));
     if pool.flags.contains(PoolFlags::FULL_QUOTA) {
         findings.push(finding(
             "the pool has reached its quota, so writes block or fail",
@@ -287,7 +287,7 @@ pub(super) fn why(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
         ["pg", pg] => of_pg(view, pg.parse()?)?,
         ["pool", pool] => of_pool(view, pool)?,
         ["object", path] => of_object(view, path)?,
-        [code] if let Some(check) = checks::find(code) => of_check(view, check),
+        [code] if let Some(check) = table::find(code) => of_check(view, check),
         _ => {
             return Err(Error::invalid(format!(
                 "invalid subject `{}`: expected health, a health check, slow, osd N, pg X.Y, pool P or object P/O",

@@ -8,14 +8,25 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
-    answers::Known,
-    commands::{self, Handler, failing_requests, history, mon::WATCH, pool_users::ANNOUNCE, system_disk, view::View},
-    credentials::{cluster_key, ticket, ticket_keys},
-    memory::{Heard, Said},
-    releases::{ServiceKind, check_release},
-    services::{failure, managers, resizing},
-    settings::Settings,
-    state::State,
+    commands::{self, Handler, history, mon::WATCH, pool_users::ANNOUNCE, system_disk},
+    model::{
+        answers::Known,
+        credentials::{cluster_key, ticket, ticket_keys},
+        gateways,
+        settings::Settings,
+        state::State,
+    },
+    planning::{
+        failure, managers,
+        memory::{Heard, Said},
+        resizing,
+        view::View,
+    },
+    reports::{
+        failing_requests,
+        releases::{ServiceKind, check_release},
+        rollbacks,
+    },
 };
 
 /// What a request comes to without a plan.
@@ -74,7 +85,7 @@ impl Leader {
                 memory.symptoms.note(now, map.map(), &work.asker, &command.input)?;
                 Ok(Verdict::Now(ControlReply::Done))
             }
-            ControlRequest::Command(command) if command.prefix == commands::rollbacks::REPORT => {
+            ControlRequest::Command(command) if command.prefix == rollbacks::REPORT => {
                 memory.rollbacks.note(map.map(), &work.asker, &command.input)?;
                 Ok(Verdict::Now(ControlReply::Done))
             }
@@ -209,10 +220,9 @@ impl Leader {
         .contains(&spec.prefix);
         if !(is_for_every_client && state.check_map_access(&work.asker).is_ok())
             && let Err(error) = state.check_access(&work.asker, &access)
-            && !crate::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
+            && !crate::model::daemon_keys::is_own_rotation(state, &work.asker, spec.prefix, arguments.given("entity"))
             && !commands::host_roles::is_for_enrolling_key(state, &work.asker, spec.prefix, &arguments)
-            && !(matches!(spec.prefix, "mgr dump" | "features")
-                && commands::pool_users::is_gateway_daemon(state, &work.asker)?)
+            && !(matches!(spec.prefix, "mgr dump" | "features") && gateways::is_gateway_daemon(state, &work.asker)?)
         {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
@@ -231,7 +241,7 @@ impl Leader {
                 let newest = self.newest_possible_epoch(state);
                 history::note(now, &mut self.memory.lineage, (state, newest), &work.asker, &arguments)?;
             }
-            WATCH if crate::daemon_keys::may_report_as_daemon(state, &work.asker) => {
+            WATCH if crate::model::daemon_keys::may_report_as_daemon(state, &work.asker) => {
                 let kind = if arguments.text("kind") == "job" { ServiceKind::JobWorker } else { ServiceKind::Agent };
                 let daemon = (kind, format!("{} {}", work.asker, arguments.text("id")));
                 self.memory.releases.note_service(now, daemon, work.release, false);

@@ -10,29 +10,31 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use map::PublishedMap;
-use types::{EntityKind, EntityName, Error, Result, Time};
+use types::{EntityKind, EntityName, Error, ErrorKind, Result, Time};
 use wire::{CommandId, ControlReply, ControlRequest};
 
 use super::{Owed, Work, command_id};
 use crate::{
-    answers::{ANSWER_BYTES_MAX, Known},
-    commands::{self, Executed, view::View},
-    credentials::Secrets,
-    draft::Draft,
-    entry::{Entry, LogLevel},
-    lineage,
-    memory::{ClientBlock, Memory},
-    releases::check_release,
-    services::{
+    commands::{self, Executed},
+    health::changes,
+    model::{
+        answers::{ANSWER_BYTES_MAX, Known},
+        credentials::Secrets,
+        draft::Draft,
+        entry::{Entry, LogLevel},
+        settings::Settings,
+        state::State,
+    },
+    planning::{
         autoscale,
         boot::{self, BootOutcome},
-        choose_tries, clients, cluster_network, credentials, drain, failure, health, history, managers, mds, out,
-        placement_requests, planner, protection, quotas, resizing, slow, time,
+        choose_tries, clients, cluster_network, credentials, drain, failure, history, managers, mds,
+        memory::{ClientBlock, Memory},
+        out, placement_requests, planner, protection, quotas, resizing, s3_pools, slow, time,
+        view::View,
     },
-    settings::Settings,
-    state::State,
+    reports::releases::check_release,
 };
-use types::ErrorKind;
 
 /// What a round begins with.
 pub(super) struct Input<'a> {
@@ -238,7 +240,7 @@ impl<'a> Round<'a> {
     /// What time and reports call for. A service that fails is logged and leaves no trace; the others go on.
     fn run_services(&mut self) {
         let (now, settings) = (self.input.now, self.input.settings);
-        self.run_service("lineage", |memory, draft| lineage::plan_conflicts(now, memory, draft));
+        self.run_service("lineage", |memory, draft| failure::plan_conflicts(now, memory, draft));
         self.run_service("failure", |memory, draft| failure::plan_failures(now, settings, memory, draft));
         self.run_service("cluster network", |memory, draft| cluster_network::plan_addresses(now, memory, draft));
         self.run_service("out", |memory, draft| out::plan_out(now, settings, memory, draft));
@@ -256,7 +258,7 @@ impl<'a> Round<'a> {
             quotas::plan_quotas(&View { now, asker, state, map, memory, settings }, draft)
         });
         self.run_service("S3 pools", |memory, draft| {
-            commands::pool_users::plan_s3_pools(&View { now, asker, state, map, memory, settings }, draft)
+            s3_pools::plan_s3_pools(&View { now, asker, state, map, memory, settings }, draft)
         });
         self.run_service("slow", |memory, draft| {
             let mut good_since = std::mem::take(&mut memory.good_since);
@@ -294,10 +296,10 @@ impl<'a> Round<'a> {
             });
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {
-            self.memory.health_next = Some(health::next_look(now));
+            self.memory.health_next = Some(changes::next_look(now));
             self.run_service("CRUSH tries", |_, draft| choose_tries::plan(draft));
             self.run_service("health", |memory, draft| {
-                health::plan_health(&View { now, asker, state, map, memory, settings }, draft)
+                changes::plan_health(&View { now, asker, state, map, memory, settings }, draft)
             });
         }
     }

@@ -472,7 +472,7 @@ fn health_says_why_a_running_osd_stays_down() {
 
 fn findings(lines: &str) -> ControlRequest {
     let ControlRequest::Command(command) = FaultReport::default().to_request() else { unreachable!() };
-    let prefix = crate::commands::rollbacks::REPORT.to_owned();
+    let prefix = crate::reports::rollbacks::REPORT.to_owned();
     ControlRequest::Command(wire::CommandRequest { prefix, input: lines.to_owned().into(), ..command })
 }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     commands::{ArgumentKind, Need, all},
-    state::reserved,
+    model::state::reserved,
 };
 
 const MONITOR_TABLE: &str = "mon/state/tests/permissions.txt";

@@ -443,7 +443,7 @@ fn the_stored_goal_keeps_its_bytes() {
         r#"{"goal":"room","stated":true,"reached":false}"#,
         r#"{"goal":"room","stated":true,"reached":false,"awaits_rooms":true}"#,
     ] {
-        let record: crate::services::protection::Record = serde_json::from_str(stored).unwrap();
+        let record: crate::planning::protection::Record = serde_json::from_str(stored).unwrap();
         assert_eq!(serde_json::to_string(&record).unwrap(), stored);
     }
 }

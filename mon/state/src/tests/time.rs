@@ -7,7 +7,10 @@ use types::{BootNonce, ClusterTime, EntityKind, EntityName, MonId};
 use wire::{ClusterDigest, ControlReply, ControlRequest};
 
 use super::rig::{Rig, founding, quorum, secrets};
-use crate::{Checks, Event, Leader, Vitals, credentials::RotatingKeys, state::reserved::TIME_KEY};
+use crate::{
+    Checks, Event, Leader, Vitals,
+    model::{credentials::RotatingKeys, state::reserved::TIME_KEY},
+};
 
 const DAY_MS: i64 = 86_400_000;
 const CONFIRM: &str = "mon confirm-time --yes-i-really-mean-it";

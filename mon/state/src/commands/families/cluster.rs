@@ -2,14 +2,14 @@
 
 use crate::{
     commands::{
-        cluster_log, df, general, health, health_mute, progress, protection, releases, status,
+        cluster_log, df, general, health_mute, progress, protection, releases, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Osds, Phrase},
             CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
         },
         time, why,
     },
-    state::LOG_LINES_MAX,
+    model::state::LOG_LINES_MAX,
 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -19,7 +19,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[may("detail", Choice(&["detail"]))],
         read("health"),
         "Show the health of the cluster",
-        health::health,
+        health_mute::health,
     ),
     query(
         "why",

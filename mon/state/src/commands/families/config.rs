@@ -10,7 +10,7 @@ use crate::{
             CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
         },
     },
-    state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX},
+    model::state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX},
 };
 
 const KEY: ArgumentKind = Text { bytes_max: KEY_BYTES_MAX };

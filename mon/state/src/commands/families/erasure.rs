@@ -1,11 +1,8 @@
 //! Commands about erasure code profiles.
 
-use crate::commands::{
-    erasure_profiles,
-    table::{
-        ArgumentKind::{self, Text, Words},
-        CONFIRM, CommandSpec, DryRun, FORCE, change, may, need, query, read, write,
-    },
+use crate::commands::table::{
+    ArgumentKind::{self, Text, Words},
+    CONFIRM, CommandSpec, DryRun, FORCE, change, may, need, query, read, write,
 };
 
 const NAME: ArgumentKind = Text { bytes_max: 64 };
@@ -17,22 +14,28 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         write("osd"),
         DryRun::No,
         "Create an erasure code profile from settings such as k=4 m=2 crush-failure-domain=host",
-        erasure_profiles::set,
+        crate::commands::erasure_profiles::set,
     ),
     query(
         "osd erasure-code-profile get",
         &[need("name", NAME)],
         read("osd"),
         "Show an erasure code profile",
-        erasure_profiles::get,
+        crate::commands::erasure_profiles::get,
     ),
-    query("osd erasure-code-profile ls", &[], read("osd"), "List the erasure code profiles", erasure_profiles::ls),
+    query(
+        "osd erasure-code-profile ls",
+        &[],
+        read("osd"),
+        "List the erasure code profiles",
+        crate::commands::erasure_profiles::ls,
+    ),
     change(
         "osd erasure-code-profile rm",
         &[need("name", NAME)],
         write("osd"),
         DryRun::No,
         "Remove an erasure code profile that no pool uses",
-        erasure_profiles::rm,
+        crate::commands::erasure_profiles::rm,
     ),
 ];

@@ -2,13 +2,16 @@
 
 use types::TimeReading;
 
-use crate::commands::{
-    failing_requests, history, mon, mon_members, pool_users, system_disk,
-    table::{
-        ArgumentKind::{Choice, Integer, Text, Words},
-        CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
+use crate::{
+    commands::{
+        history, mon, mon_members, pool_users, system_disk,
+        table::{
+            ArgumentKind::{Choice, Integer, Text, Words},
+            CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
+        },
+        time,
     },
-    time,
+    reports::failing_requests,
 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[

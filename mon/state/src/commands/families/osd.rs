@@ -3,7 +3,7 @@
 use map::ClusterFlags;
 
 use crate::commands::{
-    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump, rollbacks, shared_devices,
+    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump,
     table::{
         ArgumentKind::{Choice, Decimal, Flag, Osd, Osds, Pg, Pool, Words},
         ArgumentSpec, CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -57,13 +57,19 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Check whether the given OSDs can be destroyed without reducing data durability",
         osd_look::safe_to_destroy,
     ),
-    query("osd shared-devices", &[], read("osd"), "List the OSDs that share a device", shared_devices::list),
+    query(
+        "osd shared-devices",
+        &[],
+        read("osd"),
+        "List the OSDs that share a device",
+        crate::commands::shared_devices::list,
+    ),
     query(
         "osd ok-to-share-device",
         &[need("host", TEXT)],
         read("osd"),
         "Check whether the pools allow several new OSDs on one device of a host",
-        shared_devices::ok_to_share,
+        crate::commands::shared_devices::ok_to_share,
     ),
     query("osd perf", &[], read("osd"), "Show the commit latency of each OSD", osd_look::perf),
     query(
@@ -144,7 +150,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         write("osd"),
         DryRun::No,
         "Accept the loss of the writes that an OSD lacked after it returned from an older copy",
-        rollbacks::accept,
+        crate::commands::rollbacks::accept,
     ),
     change(
         "osd force-create-pg",

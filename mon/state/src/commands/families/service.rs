@@ -1,7 +1,7 @@
 //! Commands about the service map.
 
 use crate::commands::{
-    pool_users, service_map,
+    pool_users,
     table::{
         ArgumentKind::{self, Text},
         CommandSpec, may, need, query, read,
@@ -17,10 +17,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         &[],
         read("mon"),
         "Show the daemons that have registered through librados",
-        service_map::dump,
+        crate::commands::service_map::dump,
     ),
     query(
-        service_map::BEACON,
+        crate::commands::service_map::BEACON,
         &[need("service", NAME), need("daemon", NAME), may("metadata", DICTIONARY), may("status", DICTIONARY)],
         read("mon"),
         "Keep a daemon in the service map (sent by librados)",

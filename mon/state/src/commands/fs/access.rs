@@ -10,9 +10,10 @@ use crate::{
     commands::{
         Arguments,
         auth::{check_is_client, describe, planned, put},
-        view::{View, answer_json, answer_status},
+        output::{answer_json, answer_status},
     },
-    draft::Draft,
+    model::draft::Draft,
+    planning::view::View,
 };
 
 /// The part of an OSD grant that selects the volume's data. The root volume stands for the whole file system.

@@ -6,22 +6,24 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use auth::VolumeAccess;
 use map::fs::FsMap;
-use replies::fs::{NfsClients, NfsExport};
-use serde::{Deserialize, Serialize};
 use serde_json::json;
-use types::{EntityKind, EntityName, Error, Result};
+use types::{Error, Result};
 use wire::CommandAnswer;
 
 use super::{access, check_name};
 use crate::{
     commands::{
-        Arguments, config_key, service_map,
-        view::{View, answer_json, answer_status, answer_value, reply},
+        Arguments,
+        output::{answer_json, answer_status, answer_value, reply},
     },
-    credentials::entity_state_key,
-    draft::Draft,
-    entry::{decode_versioned, encode_versioned},
-    state::reserved::{NFS_EXPORT_PREFIX, NFS_LAST_ID_KEY},
+    model::{
+        credentials::entity_state_key,
+        draft::Draft,
+        entry::{decode_versioned, encode_versioned},
+        nfs_exports::{Export, exports},
+        state::reserved::NFS_LAST_ID_KEY,
+    },
+    planning::view::{self, View},
 };
 
 /// Maximum number of exports of all cluster ids together.
@@ -30,69 +32,6 @@ const EXPORTS_MAX: usize = 1024;
 const CLIENTS_MAX: usize = 256;
 /// An export is closed to other hosts until the operator names them.
 const CLIENTS_DEFAULT: [&str; 2] = ["127.0.0.0/8", "::1"];
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Export {
-    /// Part of every file handle, so an id is reused only after all 65,535 have been used.
-    id: u16,
-    cluster_id: String,
-    pseudo: String,
-    file_system: String,
-    path: String,
-    is_read_only: bool,
-    squash: String,
-    clients: Vec<String>,
-}
-
-impl Export {
-    fn key(&self) -> String {
-        format!("{NFS_EXPORT_PREFIX}{:05}", self.id)
-    }
-
-    fn entity(&self) -> EntityName {
-        EntityName::new(EntityKind::Client, format!("nfs-export.{}", self.id))
-    }
-
-    fn mode(&self) -> &'static str {
-        if self.is_read_only { "RO" } else { "RW" }
-    }
-
-    /// The form of Ceph's `nfs export info`.
-    fn describe(&self) -> NfsExport {
-        let Self { id, cluster_id, pseudo, file_system, path, squash, clients, .. } = self.clone();
-        let (mut export, mut allowed) = (NfsExport::default(), NfsClients::default());
-        (allowed.addresses, allowed.access_type, allowed.squash) = (clients, self.mode().into(), squash.clone());
-        (export.export_id, export.cluster_id, export.pseudo, export.path) = (id, cluster_id, pseudo, path);
-        (export.access_type, export.squash, export.clients) = ("none".into(), squash, vec![allowed]);
-        (export.protocols, export.transports) = (vec![3, 4], vec!["TCP".into()]);
-        (export.fsal.name, export.fsal.user_id, export.fsal.fs_name) = ("CEPH".into(), self.entity().id, file_system);
-        export
-    }
-}
-
-/// All exports, including those that the draft adds and without those that it removes.
-fn exports(view: &View<'_>, draft: Option<&Draft>) -> Result<Vec<Export>> {
-    let stored = view.state.keys().range(NFS_EXPORT_PREFIX.to_owned()..).map(|(key, _)| key);
-    let stored = stored.take_while(|key| key.starts_with(NFS_EXPORT_PREFIX));
-    let planned = draft.into_iter().flat_map(|draft| draft.planned_keys().keys());
-    let keys: BTreeSet<&String> = stored.chain(planned.filter(|key| key.starts_with(NFS_EXPORT_PREFIX))).collect();
-    let value = |key: &String| draft.map_or(view.state.keys().get(key), |draft| draft.key(view.state, key));
-    keys.into_iter().filter_map(value).map(|bytes| decode_versioned(bytes, "an NFS export")).collect()
-}
-
-/// Describes the exports that a server has recently failed to mount.
-pub(super) fn failed_exports(view: &View<'_>) -> Vec<String> {
-    let failed: BTreeSet<_> = service_map::export_failures(view).collect();
-    if failed.is_empty() {
-        return Vec::new();
-    }
-    let describe = |Export { cluster_id, pseudo, file_system, path, .. }: Export| {
-        failed.contains(&(&*cluster_id, &*pseudo)).then(|| {
-            format!("the NFS export {pseudo} of {cluster_id} cannot mount {file_system}:{path}; check that it exists")
-        })
-    };
-    exports(view, None).map_or_else(|error| vec![error.message], |all| all.into_iter().filter_map(describe).collect())
-}
 
 /// A normalized absolute path that can stand between quotes in Ganesha's configuration.
 fn parse_path(what: &str, text: &str) -> Result<String> {
@@ -139,7 +78,7 @@ pub(crate) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     if export.pseudo == "/" {
         return Err(Error::invalid("invalid pseudo path `/`: expected a path with a name, such as /home"));
     }
-    let (fs_map, known) = (FsMap::of(draft.map())?, exports(view, Some(draft))?);
+    let (fs_map, known) = (FsMap::of(draft.map())?, exports(view.state, Some(draft))?);
     let (volume, _) = fs_map.resolve(&export.file_system, &export.path)?;
     match known.iter().find(|other| other.cluster_id == export.cluster_id && other.pseudo == export.pseudo) {
         Some(other) if *other == (Export { id: other.id, ..export.clone() }) => export.id = other.id,
@@ -163,7 +102,7 @@ pub(crate) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let access = VolumeAccess { read: true, write: !export.is_read_only, snapshots: false };
     access::grant(view, draft, &export.entity(), &[(volume, access)])?;
     let stored = encode_versioned(&export);
-    config_key::check_room(view, draft, &export.key(), stored.len())?;
+    view::check_room(view, draft, &export.key(), stored.len())?;
     draft.set_key(export.key(), Some(stored.into()));
     let Export { file_system, path, pseudo, cluster_id, clients, .. } = &export;
     reply(
@@ -178,7 +117,7 @@ fn named(exports: Vec<Export>, arguments: &Arguments) -> Result<Option<Export>> 
 }
 
 pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let Some(export) = named(exports(view, Some(draft))?, arguments)? else {
+    let Some(export) = named(exports(view.state, Some(draft))?, arguments)? else {
         return Ok(answer_status(format!("the export {} does not exist", arguments.text("pseudo_path"))));
     };
     draft.set_key(export.key(), None);
@@ -188,7 +127,7 @@ pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 
 pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let missing = || Error::not_found(format!("the export {} does not exist", arguments.text("pseudo_path")));
-    Ok(answer_json(&named(exports(view, None)?, arguments)?.ok_or_else(missing)?.describe()))
+    Ok(answer_json(&named(exports(view.state, None)?, arguments)?.ok_or_else(missing)?.describe()))
 }
 
 pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -196,13 +135,13 @@ pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
         true => json!(export.describe()),
         false => json!(export.pseudo),
     };
-    let exports = exports(view, None)?;
+    let exports = exports(view.state, None)?;
     let selected = exports.iter().filter(|export| export.cluster_id == arguments.text("cluster_id"));
     answer_value(&selected.map(describe).collect::<Vec<_>>())
 }
 
 pub(crate) fn cluster_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    answer_value(&exports(view, None)?.into_iter().map(|export| export.cluster_id).collect::<BTreeSet<_>>())
+    answer_value(&exports(view.state, None)?.into_iter().map(|export| export.cluster_id).collect::<BTreeSet<_>>())
 }
 
 #[cfg(test)]

@@ -1,65 +1,22 @@
 //! The state of file systems, volumes and metadata servers, from the map and the latest beacons.
 
-use std::collections::BTreeMap;
-
-use map::fs::{FileSystemEntry, FsMap, MdsEntry, Volume, VolumeId};
+use map::fs::{FileSystemEntry, Volume};
 use replies::fs::{Clients, FsPool, FsStatus, FsSummary, Mds, MdsStat, Rank, VolumeStatus};
 use serde_json::{Value, json};
 use types::{PoolId, Result};
-use wire::{CommandAnswer, VolumeReport, VolumeState};
+use wire::CommandAnswer;
 
-use crate::commands::{
-    Arguments, df,
-    view::{View, add_keys, answer_json, pool_name},
+use crate::{
+    commands::{
+        Arguments, df,
+        output::{add_keys, answer_json},
+    },
+    planning::{
+        fs_overview::Overview,
+        usage,
+        view::{View, pool_name},
+    },
 };
-
-/// The file system map together with what the MDS report.
-pub(super) struct Overview<'v> {
-    view: &'v View<'v>,
-    pub fs_map: FsMap,
-    pub reports: BTreeMap<VolumeId, &'v VolumeReport>,
-    pub standbys: Vec<&'v str>,
-}
-
-impl<'v> Overview<'v> {
-    pub fn of(view: &'v View<'v>) -> Result<Self> {
-        let fs_map = FsMap::of(view.map.map())?;
-        let alive = view.memory.mds.alive(view.now, view.map.map()).map(|beacon| beacon.name.as_str());
-        let standbys = alive.filter(|name| !fs_map.daemons.contains_key(*name)).collect();
-        Ok(Self { view, reports: view.memory.mds.reports(&fs_map), fs_map, standbys })
-    }
-
-    /// `failed` without an owner, `laggy` with a silent one, `unknown` just after a monitor election.
-    pub fn state(&self, volume: &Volume) -> &'static str {
-        let beacons = &self.view.memory.mds;
-        match (&volume.owner, self.reports.get(&volume.id)) {
-            (None, _) => "failed",
-            (Some(owner), _) if beacons.is_silent(self.view.now, owner) => "laggy",
-            (Some(owner), _) if beacons.is_awaited(owner) => "unknown",
-            (_, Some(report)) => report.state.name(),
-            (_, None) => VolumeState::Replay.name(),
-        }
-    }
-
-    /// The active MDS of a file system in order of names, each with its volumes. The position is its rank.
-    fn ranks(&self, file_system: &str) -> Vec<(&MdsEntry, Vec<&Volume>)> {
-        let of_daemon = |daemon| {
-            let volumes = self.fs_map.volumes_of(file_system);
-            (daemon, volumes.filter(|volume| self.fs_map.owner(volume) == Some(daemon)).collect::<Vec<_>>())
-        };
-        self.fs_map.daemons.values().map(of_daemon).filter(|(_, volumes)| !volumes.is_empty()).collect()
-    }
-
-    fn rank_state(&self, volumes: &[&Volume]) -> &'static str {
-        let states = volumes.iter().filter(|volume| !volume.is_removed).map(|volume| self.state(volume));
-        states.into_iter().find(|state| *state != "active").unwrap_or("active")
-    }
-
-    fn sum(&self, volumes: &[&Volume], of: impl Fn(&VolumeReport) -> u64) -> u64 {
-        let reports = volumes.iter().filter_map(|volume| self.reports.get(&volume.id));
-        reports.fold(0, |sum, report| sum.saturating_add(of(report)))
-    }
-}
 
 /// The `fsmap` of `status`.
 pub(crate) fn summary(view: &View<'_>) -> Result<FsSummary> {
@@ -116,7 +73,7 @@ pub(crate) fn status(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
         Some(name) => vec![overview.fs_map.file_system(name)?],
         None => overview.fs_map.file_systems.values().collect(),
     };
-    let (sums, usages) = (df::pool_sums(view), df::usages(view));
+    let (sums, usages) = (usage::pool_sums(view), usage::usages(view));
     let (mut clients, mut mdsmap, mut pools, mut volumes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for entry in entries {
         let all: Vec<&Volume> = overview.fs_map.volumes_of(&entry.name).collect();

@@ -5,14 +5,18 @@ use serde_json::{Value, json};
 use types::{Error, ErrorCode, ErrorKind, Release, Result, parse_size};
 use wire::{CommandAnswer, VolumeReport, VolumeState};
 
-use super::{access, add_volume, check_name, status::Overview};
+use super::{access, add_volume, check_name};
 use crate::{
     commands::{
         Arguments,
-        view::{View, answer_json, answer_status, pool_by_name, pool_name},
+        output::{answer_json, answer_status},
     },
-    draft::Draft,
-    services::mds,
+    model::draft::Draft,
+    planning::{
+        fs_overview::Overview,
+        mds,
+        view::{View, pool_by_name, pool_name},
+    },
 };
 
 /// A size, or `inf` for no limit, which is stored as zero.

@@ -16,17 +16,14 @@ use types::{EntityKind, Error, PoolId, Result, SnapshotId};
 use wire::CommandAnswer;
 
 use crate::{
-    commands::{
-        Arguments,
-        table::write,
-        view::{View, answer_value},
+    commands::{Arguments, output::answer_value, table::write},
+    model::{draft::Draft, entry::encode_json},
+    planning::{
+        snapshot_records::{pool_prefix, stored_in},
+        view::View,
     },
-    draft::Draft,
-    entry::encode_json,
-    state::State,
 };
 
-const PREFIX: &str = "monitors/snapshot-owners/";
 /// Keeps a value below 64 KiB, and a million IDs within 250 keys.
 const IDS_PER_KEY: u64 = 4096;
 /// Bytes of the records of one pool: about 200,000 snapshots. They are part of each snapshot of the monitors' state.
@@ -52,17 +49,8 @@ pub(super) enum Removal {
     Pending,
 }
 
-fn pool_prefix(pool: PoolId) -> String {
-    format!("{PREFIX}{pool}/")
-}
-
-fn key(pool: PoolId, id: SnapshotId) -> String {
+pub(crate) fn key(pool: PoolId, id: SnapshotId) -> String {
     format!("{}{}", pool_prefix(pool), id.0 / IDS_PER_KEY)
-}
-
-fn stored_in(state: &State, pool: PoolId) -> impl Iterator<Item = (&String, &Bytes)> {
-    let prefix = pool_prefix(pool);
-    state.keys().range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix))
 }
 
 impl Owners {
@@ -189,12 +177,6 @@ fn decide(own: &Namespaces, creator: Option<&Namespaces>) -> Option<Removal> {
     }
     let overlaps = |theirs: &String| own.iter().any(|own| includes(own, theirs) || includes(theirs, own));
     creator.iter().any(overlaps).then_some(Removal::Pending)
-}
-
-pub(crate) fn forget_pool(view: &View<'_>, draft: &mut Draft, pool: PoolId) {
-    let planned = draft.planned_keys().keys().filter(|key| key.starts_with(&pool_prefix(pool)));
-    let keys: BTreeSet<String> = stored_in(view.state, pool).map(|(key, _)| key).chain(planned).cloned().collect();
-    keys.into_iter().for_each(|key| draft.set_key(key, None));
 }
 
 /// Replies with the IDs by the name of their pool.

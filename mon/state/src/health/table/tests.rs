@@ -1,0 +1,89 @@
+//! Every check has an explanation, and the manual's page of checks is current. `UPDATE=1` writes that page.
+
+use std::{
+    collections::BTreeSet,
+    env, fs,
+    path::{Path, PathBuf},
+};
+
+use super::{EXPLANATIONS, Explanation};
+use crate::health::CODES;
+
+const PAGE: &str = "docs/reference/health-checks.md";
+const COLUMNS: usize = 120;
+const HEAD: &str = "\
+# Health checks
+
+`ika health detail` lists the checks that are raised now, and `ika why CODE` explains one as this page does.
+`ika health mute CODE 4h` keeps a check out of the cluster's status for that time.
+[Troubleshooting](../operating/troubleshooting.md) starts from symptoms instead. An OSD is the daemon of one disk, and a
+placement group (PG) is a share of a pool's objects.
+
+This page is generated from `mon/state/src/commands/why/checks.rs`.
+";
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
+}
+
+/// Adds the string literals of a source file, or of all below a directory, that have the form of a check's code.
+fn collect_codes(path: &Path, codes: &mut BTreeSet<String>) {
+    if path.is_dir() {
+        return fs::read_dir(path).unwrap().for_each(|entry| collect_codes(&entry.unwrap().path(), codes));
+    }
+    let is_code = |text: &&str| {
+        text.contains('_')
+            && text.starts_with(|c: char| c.is_ascii_uppercase())
+            && text.chars().all(|c| c.is_ascii_uppercase() || c.is_ascii_digit() || c == '_')
+            && !["HEALTH_", "CARGO_", "IKA_"].iter().any(|prefix| text.starts_with(prefix))
+    };
+    codes.extend(fs::read_to_string(path).unwrap().split('"').filter(is_code).map(str::to_owned));
+}
+
+#[test]
+fn every_check_that_a_daemon_can_raise_is_explained() {
+    let explained: Vec<&str> = EXPLANATIONS.iter().map(|explanation| explanation.code).collect();
+    let mut raised = BTreeSet::new();
+    for source in ["mon/state/src/health", "mgr/src/standing.rs"] {
+        collect_codes(&repository(source), &mut raised);
+    }
+    assert_eq!(explained, Vec::from_iter(&raised));
+    let of_managers: Vec<&str> = explained.into_iter().filter(|code| !CODES.contains(code)).collect();
+    assert_eq!(of_managers, ["MON_NO_QUORUM"], "the other checks belong into health::CODES");
+}
+
+fn list_item(text: &str) -> String {
+    let mut lines = vec!["-".to_owned()];
+    for word in text.split(' ') {
+        let line = lines.last_mut().unwrap();
+        if line.len() + 1 + word.len() > COLUMNS {
+            lines.push(format!("  {word}"));
+        } else {
+            line.push(' ');
+            line.push_str(word);
+        }
+    }
+    lines.join("\n") + "\n"
+}
+
+fn section(Explanation { code, cause, effect, remedy, next, guide }: &Explanation) -> String {
+    let (initial, rest) = effect.split_at(1);
+    let link = guide.strip_prefix("docs/").unwrap();
+    let items = [
+        format!("**Cause:** {cause}"),
+        format!("**Effect:** {}{rest}.", initial.to_uppercase()),
+        format!("**Remedy:** {remedy}"),
+        format!("**Start with** `{next}`, and see the [guide](../{link})."),
+    ];
+    format!("\n## {code}\n\n{}", items.map(|item| list_item(&item)).concat())
+}
+
+#[test]
+fn the_page_of_health_checks_is_current() {
+    let page = HEAD.to_owned() + &EXPLANATIONS.iter().map(section).collect::<String>();
+    if env::var_os("UPDATE").is_some() {
+        fs::write(repository(PAGE), &page).unwrap();
+    }
+    let written = fs::read_to_string(repository(PAGE)).unwrap_or_default();
+    assert!(written == page, "{PAGE} is stale; `UPDATE=1 ./dev test -p ika-mon-state health_checks` writes it");
+}

@@ -1,0 +1,46 @@
+//! The leader's handling of typed control messages.
+
+use types::{EntityName, Error, Release, Result, Time};
+use wire::{ControlMessage, ControlReply, unknown_message};
+
+use super::{Action, Leader, Token};
+use crate::model::state::State;
+
+/// The origin of a typed message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Sender {
+    /// Names the message until it has a reply.
+    pub token: Token,
+    /// The authenticated sender.
+    pub asker: EntityName,
+    /// The sender's release.
+    pub release: Option<Release>,
+}
+
+impl Leader {
+    /// Like [`Self::handle`], for a typed message. [`Event`](super::Event) is exhaustive and cannot carry one.
+    #[doc(hidden)]
+    pub fn handle_message(
+        &mut self,
+        now: Time,
+        wall_ms: u64,
+        state: &State,
+        sender: Sender,
+        message: ControlMessage,
+        actions: &mut Vec<Action>,
+    ) {
+        self.advance(now, wall_ms, state);
+        if let Err(error) = self.accept_message(state, &sender, message) {
+            actions.push(Action::Answer { token: sender.token, reply: ControlReply::Failed(error) });
+        }
+        self.plan_if_due(now, state, actions);
+    }
+
+    fn accept_message(&mut self, state: &State, sender: &Sender, _message: ControlMessage) -> Result<()> {
+        if state.map().is_none() {
+            return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
+        }
+        sender.release.map_or(Ok(()), |release| state.check_release(&sender.asker, release))?;
+        Err(unknown_message())
+    }
+}

@@ -1,0 +1,81 @@
+//! Stores the operator's goal, together with the rules, sizes and pools that it needs and the hardware allows now.
+
+use protection::Goal;
+use types::Result;
+
+use super::{domains, erasure, rooms};
+use crate::{
+    model::draft::Draft,
+    planning::{choose_tries, protection::Record, shared_devices, topology::hardware, view::View},
+};
+
+/// Without `stated`, the goal follows the hardware. Returns the lines that describe the changes.
+pub(super) fn set_goal(
+    view: &View<'_>,
+    draft: &mut Draft,
+    stated: Option<Goal>,
+    is_erasure: bool,
+) -> Result<Vec<String>> {
+    let hardware = hardware(view)?;
+    let before = Record::of(view.state)?;
+    let mut record = Record { goal: stated.unwrap_or(hardware.allowed), stated: stated.is_some(), ..Record::default() };
+    // With the failure domain `osd`, CRUSH could choose several OSDs of one disk.
+    let needs_hosts =
+        (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
+    let may_share_hosts = record.declines_hosts() && !needs_hosts;
+
+    let checkpoint = draft.checkpoint();
+    let mut lines =
+        vec![format!("protection goal: {}{}", record.goal, if record.stated { "" } else { " (automatic)" })];
+    let mut target = None;
+    if is_erasure {
+        let (pool, cost) = erasure::provide_pool(view, draft, &hardware, stated.unwrap_or(Goal::None))?;
+        target = Some(pool);
+        lines.push(cost);
+    }
+    erasure::release_others(draft, target, may_share_hosts)?;
+    lines.extend(place_replicas(view, draft, &mut record, may_share_hosts)?);
+    choose_tries::plan(draft)?;
+    lines.extend(erasure::review_move(view, draft.map(), target)?);
+    let is_unchanged = draft.changes_since(&checkpoint).is_empty();
+    record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);
+    record.store(draft);
+    Ok(lines)
+}
+
+/// Gives the managed replicated pools the rules and sizes for a goal. Returns one line for each kind of change.
+fn place_replicas(
+    view: &View<'_>,
+    draft: &mut Draft,
+    record: &mut Record,
+    may_share_hosts: bool,
+) -> Result<Vec<String>> {
+    let mut lines = Vec::new();
+    let mut note = |pools: Vec<String>, domain: &str, effect: &str| {
+        lines
+            .extend((!pools.is_empty()).then(|| format!("failure domain {domain} for {}; {effect}", pools.join(", "))));
+    };
+    let same_size = "the replica count and the space in use stay";
+    let layout = (record.goal == Goal::Room).then(|| rooms::Layout::choose(view));
+    match &layout {
+        Some(Ok(layout)) => {
+            note(layout.apply(view, draft)?, "room", &format!("each object has {} replicas", layout.size()))
+        }
+        Some(Err(_)) => {}
+        None => note(rooms::leave(view, draft)?, "host", "each object has 3 replicas"),
+    }
+    if may_share_hosts {
+        note(domains::narrow_managed(view, draft)?, "osd", same_size);
+    } else if record.goal >= Goal::Host {
+        note(domains::widen_now(view, draft)?, "host", same_size);
+    }
+    if let Some(Err(cause)) = layout {
+        record.awaits_rooms = true;
+        lines.push(format!("the pools cannot move to separate rooms yet: {cause}"));
+        lines.push("they move to three rooms as soon as they can; for two rooms, repeat this command then".to_owned());
+    }
+    if record.declines_hosts() && !may_share_hosts {
+        lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
+    }
+    Ok(lines)
+}

@@ -1,0 +1,378 @@
+//! Follows what the pools survive, raises the protection goal, and records whether the pools have reached it
+//! (decision 0550).
+//!
+//! Invariants
+//! 1. An assessment is made only from PG statistics that describe the present placement, and ends with that placement.
+//! 2. No round maps more than [`PGS_PER_ROUND`] PGs, apart from the unhealthy ones that a digest lists.
+//! 3. A goal that is new, or that the pools have missed, counts as reached only after such an assessment.
+//! 4. A pool is removed only if it is recorded as retired, and all its PGs have reported no objects for [`EMPTY_FOR`].
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use map::{ClusterMap, OsdState, Placer, Pool, PoolFlags, PublishedMap};
+use protection::{Copies, Goal, Level, Place, PoolSurvival, Stage, Tally, Topology, Verdict};
+use serde::{Deserialize, Serialize};
+use types::{Error, MonId, OsdId, PgId, PoolId, Release, Result, Time};
+use wire::ClusterDigest;
+
+use super::{
+    failure_domain::{self, Domain},
+    pools,
+    topology::{Hardware, survey},
+    usage,
+    view::View,
+};
+use crate::model::{
+    draft::Draft,
+    entry::{LogLevel, encode_json},
+    state::{State, reserved::PROTECTION_KEY},
+};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The PGs that one round maps, which takes some tens of milliseconds.
+const PGS_PER_ROUND: usize = 1024;
+/// How long a retired pool must be empty. An upload that began before the move has ended or failed by then.
+const EMPTY_FOR: Duration = Duration::from_mins(5);
+
+/// The stored goal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub goal: Goal,
+    /// Whether the operator has set the goal. It then covers all pools, and does not rise.
+    pub stated: bool,
+    /// Whether the last assessment found that the pools meet the goal.
+    pub reached: bool,
+    /// Whether `protection set room` has left the move of the pools to the monitors.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_rooms: bool,
+}
+
+impl Record {
+    pub fn of(state: &State) -> Result<Self> {
+        let stored = state.keys().get(PROTECTION_KEY).map(|stored| serde_json::from_slice(stored)).transpose();
+        let stored = stored.map_err(|error| Error::damaged(format!("cannot read the protection goal: {error}")))?;
+        Ok(stored.unwrap_or_default())
+    }
+
+    pub fn store(&self, draft: &mut Draft) {
+        draft.set_key(PROTECTION_KEY.to_owned(), Some(encode_json(self)));
+    }
+
+    /// Whether the operator does not want pools to survive the loss of a host.
+    pub fn declines_hosts(&self) -> bool {
+        self.stated && self.goal < Goal::Host
+    }
+
+    /// Whether the goal applies to a pool.
+    pub fn covers(&self, view: &View<'_>, pool: &Pool) -> bool {
+        (self.stated && Stage::of(pool) != Some(Stage::Retired)) || failure_domain::is_managed(view, pool)
+    }
+}
+
+/// The pools as they would be if the acting sets of all PGs were complete.
+#[derive(Debug, Clone)]
+struct Baseline {
+    places: BTreeMap<OsdId, Place>,
+    pools: BTreeMap<PoolId, Tally>,
+    /// The PGs that are counted so far, in the order of the map.
+    counted: usize,
+}
+
+/// The baseline, corrected by the reports.
+#[derive(Debug)]
+struct Assessment {
+    unhealthy: Unhealthy,
+    pools: BTreeMap<PoolId, PoolSurvival>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Unhealthy {
+    /// `None` for a PG whose report is not conclusive.
+    pgs: BTreeMap<PgId, Option<Copies>>,
+    /// Whether all other PGs are healthy.
+    is_complete: bool,
+}
+
+impl Unhealthy {
+    fn of(view: &View<'_>, digest: &ClusterDigest) -> Self {
+        let rows = digest.pgs_not_clean.iter().filter(|row| !row.state.is_healthy());
+        let pgs: BTreeMap<PgId, Option<Copies>> = rows
+            .map(|row| {
+                let pool = view.map.pools.get(&row.pg.pool).filter(|_| Copies::is_conclusive(row.state));
+                (row.pg, pool.map(|pool| Copies::reported(pool, row)))
+            })
+            .collect();
+        let healthy = digest.pg_states.iter().filter(|(state, _)| state.is_healthy());
+        let healthy: u64 = healthy.map(|(_, count)| u64::from(*count)).sum();
+        Self { is_complete: healthy + pgs.len() as u64 == view.pg_count(), pgs }
+    }
+}
+
+/// The copies of a PG if its acting set is complete, and those that the map plans.
+fn placed_copies(placer: &mut Placer<'_>, pool: &Pool, pg: PgId) -> [Copies; 2] {
+    let placement = placer.place(pg);
+    [Copies::complete(pool, placement.acting_osds()), Copies::complete(pool, placement.up_osds())]
+}
+
+/// What the clients of a pool survive.
+pub(crate) fn conclude(map: &PublishedMap, pool: &Pool, tally: &Tally, levels: &[Level]) -> PoolSurvival {
+    let mut survival = tally.finish(pool, levels);
+    if map.has_s3_fallback(pool) {
+        survival.allow_blocked_writes();
+    }
+    survival
+}
+
+/// The leader's memory of this service.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Assessor {
+    /// The newest map, and since when its placement holds.
+    placed: Option<(Arc<PublishedMap>, Time)>,
+    /// Since when that map's layout holds.
+    layout_since: Time,
+    /// The last survey, with the state's sequence number and the quorum that it describes.
+    surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
+    baseline: Option<Arc<Baseline>>,
+    assessment: Option<Arc<Assessment>>,
+    /// Since when each retired pool has been empty.
+    empty_since: BTreeMap<PoolId, Time>,
+    next: Time,
+}
+
+impl Assessor {
+    /// The hardware, from the last survey if nothing has changed since.
+    pub fn hardware(&self, view: &View<'_>) -> Result<Arc<Hardware>> {
+        match &self.surveyed {
+            Some((sequence, quorum, hardware))
+                if *sequence == view.state.sequence() && *quorum == view.memory.quorum.members =>
+            {
+                Ok(Arc::clone(hardware))
+            }
+            _ => survey(view).map(Arc::new),
+        }
+    }
+
+    /// What each pool survives, if that is known for the present placement and topology.
+    pub fn pools(&self, view: &View<'_>, topology: &Topology) -> Option<&BTreeMap<PoolId, PoolSurvival>> {
+        let (placed, _) = self.placed.as_ref()?;
+        let is_current = self.baseline.as_ref()?.places == topology.osds && has_same_placement(placed, view.map);
+        Some(&self.assessment.as_ref().filter(|_| is_current && view.fresh_digest().is_some())?.pools)
+    }
+
+    /// The newest digest, if all of it describes the present layout. Single PGs may have been remapped since, which takes
+    /// no complete copy away.
+    pub fn digest_of_layout<'v>(&self, view: &'v View<'_>) -> Option<&'v ClusterDigest> {
+        view.digest_settled_since(self.layout_since).filter(|_| self.knows_layout(view.map))
+    }
+
+    fn knows_layout(&self, map: &ClusterMap) -> bool {
+        self.placed.as_ref().is_some_and(|(known, _)| has_same_layout(known, map))
+    }
+
+    /// Whether current statistics show that no PG of the pool lacks a replica or an object.
+    pub fn has_all_copies(&self, view: &View<'_>, pool: &Pool) -> bool {
+        self.digest_of_layout(view).is_some_and(|digest| {
+            let unhealthy = Unhealthy::of(view, digest);
+            let mut own = unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id).map(|(_, copies)| copies.as_ref());
+            unhealthy.is_complete
+                && own.all(|pg| pg.is_some_and(|copies| copies.complete_count() >= pool.size as usize))
+        })
+    }
+
+    /// Notes each published map.
+    pub fn follow(&mut self, now: Time, map: &Arc<PublishedMap>) {
+        let fallbacks =
+            |map: &PublishedMap| map.pools.values().map(|pool| map.has_s3_fallback(pool)).collect::<Vec<_>>();
+        if self.placed.as_ref().is_some_and(|(known, _)| known.epoch != map.epoch && fallbacks(known) != fallbacks(map))
+        {
+            self.assessment = None;
+        }
+        if !self.knows_layout(map) {
+            self.layout_since = now;
+        }
+        let since = self.placed_since(map);
+        if since.is_none() {
+            self.baseline = None;
+            self.assessment = None;
+        }
+        self.placed = Some((Arc::clone(map), since.unwrap_or(now)));
+    }
+
+    /// Since when the PGs have been placed as in `map`. `None` until a map with that placement has been noted.
+    pub fn placed_since(&self, map: &ClusterMap) -> Option<Time> {
+        self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since)
+    }
+
+    fn is_counting(&self, view: &View<'_>) -> bool {
+        self.baseline.as_ref().is_some_and(|baseline| (baseline.counted as u64) < view.pg_count())
+    }
+
+    /// Adds the next PGs to an unfinished baseline.
+    fn count_more(&mut self, view: &View<'_>, topology: &Topology) {
+        let Some(baseline) = self.baseline.as_mut().map(Arc::make_mut) else { return };
+        let levels = topology.levels();
+        let mut placer = view.map.placer();
+        for pg in view.map.pgs().skip(baseline.counted).take(PGS_PER_ROUND) {
+            let [present, planned] = placed_copies(&mut placer, &view.map.pools[&pg.pool], pg);
+            baseline.pools.entry(pg.pool).or_default().add(&present, &planned, topology, &levels);
+            baseline.counted += 1;
+        }
+    }
+
+    fn assess(&mut self, view: &View<'_>, topology: &Topology) {
+        let Some(digest) = self.placed_since(view.map).and_then(|since| view.digest_settled_since(since)) else {
+            self.assessment = None;
+            return;
+        };
+        if self.baseline.as_ref().is_none_or(|baseline| baseline.places != topology.osds) {
+            self.assessment = None;
+            self.baseline = Some(Arc::new(Baseline { places: topology.osds.clone(), pools: [].into(), counted: 0 }));
+        }
+        if self.is_counting(view) {
+            self.count_more(view, topology);
+        }
+        let Some(baseline) = self.baseline.as_ref().filter(|_| !self.is_counting(view)) else { return };
+        let unhealthy = Unhealthy::of(view, digest);
+        if self.assessment.as_ref().is_some_and(|known| known.unhealthy == unhealthy) {
+            return;
+        }
+        let levels = topology.levels();
+        let mut placer = view.map.placer();
+        let mut pools = BTreeMap::new();
+        for pool in view.map.pools.values() {
+            let mut tally = baseline.pools.get(&pool.id).cloned().unwrap_or_default();
+            let mut unlisted = pool.pg_num;
+            for (pg, reported) in unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id && pg.seed < pool.pg_num) {
+                let [assumed, planned] = placed_copies(&mut placer, pool, *pg);
+                tally.remove(&assumed, &planned, topology, &levels);
+                match reported {
+                    Some(reported) => tally.add(reported, &planned, topology, &levels),
+                    None => tally.doubt(1),
+                }
+                unlisted -= 1;
+            }
+            tally.doubt(if unhealthy.is_complete { 0 } else { unlisted });
+            pools.insert(pool.id, conclude(view.map, pool, &tally, &levels));
+        }
+        self.assessment = Some(Arc::new(Assessment { unhealthy, pools }));
+    }
+}
+
+/// Removes the erasure-coded pools that the S3 data has left. Even when empty, they would keep hosts from stopping.
+fn remove_retired_pools(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    let is_reported = |id: PoolId| {
+        let unhealthy = assessor.assessment.as_ref().map(|assessment| &assessment.unhealthy);
+        unhealthy.is_some_and(|unhealthy| unhealthy.is_complete && unhealthy.pgs.keys().all(|pg| pg.pool != id))
+    };
+    let is_unused = |pool: &&Arc<Pool>| {
+        Stage::of(pool) == Some(Stage::Retired)
+            && pool.applications.len() == 1
+            && !pool.flags.contains(PoolFlags::NO_DELETE)
+            && view.settings.is_pool_removal_allowed()
+            && is_reported(pool.id)
+            && usage::pool_sums(view).get(&pool.id).is_none_or(|sums| *sums == (0, 0))
+    };
+    let unused: Vec<Arc<Pool>> = draft.map().pools.values().filter(is_unused).cloned().collect();
+    assessor.empty_since.retain(|id, _| unused.iter().any(|pool| pool.id == *id));
+    for retired in unused {
+        if view.now.since(*assessor.empty_since.entry(retired.id).or_insert(view.now)) >= EMPTY_FOR {
+            draft.log(LogLevel::Info, format!("removed pool '{}', which the S3 data has left", retired.name));
+            pools::remove(view, draft, &retired)?;
+        }
+    }
+    Ok(())
+}
+
+/// Whether two maps have the same OSDs, weights, rules and pool sizes, and no OSD has restarted in between.
+fn has_same_layout(old: &ClusterMap, new: &ClusterMap) -> bool {
+    let osd = |(id, state): (&OsdId, &OsdState)| (*id, state.up, state.up_from, state.weight);
+    let pool = |pool: &Arc<Pool>| (pool.id, [pool.size, pool.write_min_size(), pool.crush_rule]);
+    old.epoch == new.epoch
+        || (old.osds.iter().map(osd).eq(new.osds.iter().map(osd))
+            && old.pools.values().map(pool).eq(new.pools.values().map(pool))
+            && old.crush == new.crush)
+}
+
+/// Whether two maps have the same layout, and give every PG the same OSDs.
+fn has_same_placement(old: &ClusterMap, new: &ClusterMap) -> bool {
+    let pgs = |pool: &Arc<Pool>| [pool.pg_num, pool.pgp_num];
+    old.epoch == new.epoch
+        || (has_same_layout(old, new)
+            && old.pools.values().map(pgs).eq(new.pools.values().map(pgs))
+            && old.pg_temp == new.pg_temp
+            && (&old.pg_upmap, &old.pg_upmap_items) == (&new.pg_upmap, &new.pg_upmap_items))
+}
+
+/// Why a pool's settings cannot meet a goal, wherever CRUSH puts its PGs.
+fn unfit_settings(view: &View<'_>, pool: &Pool, level: Level) -> Option<String> {
+    let name = &pool.name;
+    if pool.size <= pool.data_shards() {
+        return Some(format!("pool '{name}' has no redundancy: its size is {}", pool.size));
+    }
+    let may_share_hosts = failure_domain::of_rule(view.map, pool) == Some(Domain::Osd.name());
+    (level > Level::Disk && may_share_hosts).then(|| {
+        let remedy = failure_domain::obstacle(view, pool);
+        format!("pool '{name}' can have several copies of an object on one host; {remedy}")
+    })
+}
+
+/// Why the pools miss the goal, and whether that list is known to be complete.
+pub(crate) fn pool_shortfalls(
+    view: &View<'_>,
+    record: &Record,
+    assessed: Option<&BTreeMap<PoolId, PoolSurvival>>,
+) -> (Vec<String>, bool) {
+    let Some(level) = record.goal.level() else { return (Vec::new(), true) };
+    let mut shortfalls = Vec::new();
+    let mut is_known = true;
+    for pool in view.map.pools.values().filter(|pool| record.covers(view, pool)) {
+        let survival = assessed.and_then(|pools| pools.get(&pool.id));
+        let found = survival.and_then(|survival| survival.levels.get(&level).zip(survival.pgs_moving.get(&level)));
+        is_known &= found.is_some_and(|(finding, _)| finding.verdict != Verdict::Unknown);
+        shortfalls.extend(unfit_settings(view, pool, level).or_else(|| match found? {
+            (finding, _) if finding.verdict == Verdict::MayLoseData => {
+                Some(format!("without {level} {}, {}", finding.domain.as_deref().unwrap_or("?"), finding.cause))
+            }
+            (_, 0) => None,
+            (_, moving) => Some(format!("{moving} PGs of pool '{}' are still being copied", pool.name)),
+        }));
+    }
+    (shortfalls, is_known)
+}
+
+/// Assesses the pools when that is due, and updates the stored goal.
+pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
+    if view.now < assessor.next {
+        if let Some((.., hardware)) = assessor.surveyed.clone().filter(|_| assessor.is_counting(view)) {
+            assessor.count_more(view, &hardware.topology);
+        }
+        return Ok(());
+    }
+    assessor.next = view.now + INTERVAL;
+    let hardware = Arc::new(survey(view)?);
+    assessor.surveyed = Some((view.state.sequence(), view.memory.quorum.members.clone(), Arc::clone(&hardware)));
+    assessor.assess(view, &hardware.topology);
+    // A command of this round may have set the goal.
+    if !view.map.daemons_support(Release::FIFTH) || draft.planned_keys().contains_key(PROTECTION_KEY) {
+        return Ok(());
+    }
+    remove_retired_pools(assessor, view, draft)?;
+    let stored = Record::of(view.state)?;
+    let mut record = stored;
+    if !record.stated && hardware.allowed > record.goal {
+        record = Record { goal: hardware.allowed, ..Record::default() };
+        draft.log(LogLevel::Info, format!("the protection goal is now `{}`", record.goal));
+    }
+    if record.goal > Goal::None {
+        let (shortfalls, is_known) = pool_shortfalls(view, &record, assessor.pools(view, &hardware.topology));
+        record.reached = shortfalls.is_empty() && (is_known || record.reached);
+    }
+    if record != stored {
+        record.store(draft);
+    }
+    Ok(())
+}
