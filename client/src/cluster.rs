@@ -327,9 +327,9 @@ impl Cluster {
     }
 
     /// The future is boxed so that callers do not compile the control client again.
-    pub(crate) fn ask_monitors(&self, request: ControlRequest) -> BoxFuture<'_, Result<ControlReply>> {
+    pub(crate) fn ask_monitors(&self, request: impl Into<wire::ControlCall>) -> BoxFuture<'_, Result<ControlReply>> {
         let deadline = self.monitor_timeout().map(|timeout| boot_clock_now() + timeout);
-        Box::pin(self.shared.monitors.ask(request, deadline))
+        Box::pin(self.shared.monitors.send(request.into(), deadline))
     }
 }
 

@@ -49,6 +49,7 @@ mod lock;
 mod lost_omap;
 #[doc(hidden)]
 pub mod mds;
+mod messages;
 mod monitors;
 mod object;
 mod operation;
@@ -101,3 +102,5 @@ pub use watch::{Notification, NotifyOutcome, Watch};
 pub use net::control::RawCodec;
 /// Opens a listening socket with the options that the daemons use. Intended for gateways.
 pub use net::listen;
+#[doc(hidden)]
+pub use wire::{CommandId, ConditionReport, ControlMessage, MessageReply, RecordRequest, is_unknown_message};

@@ -9,12 +9,15 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use map::PublishedMap;
 use net::{Identity, control::ControlClient};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, OnceCell, mpsc, watch};
-use types::{Epoch, Error, ErrorKind, Result, Time};
-use wire::{ControlReply, ControlRequest, MapShare};
+use types::{Epoch, Error, ErrorCode, ErrorKind, Result, Time};
+use wire::{
+    CommandId, CommandRequest, ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, RecordRequest,
+};
 
 /// Between two tries when no monitor answers: an election takes one to two seconds.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -25,6 +28,8 @@ const ROUND: Duration = Duration::from_secs(5);
 const ROUND_GROWTH: u32 = 4;
 /// The first warning that the caller waits for the monitors. The intervals then at least double.
 const WARN_AFTER: Duration = Duration::from_secs(5);
+/// A leader must deny a map twice, this far apart. It may lag behind a follower that has published the map.
+const DENIAL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A newer map is wanted than the subscription has brought.
 #[derive(Debug, Default)]
@@ -32,7 +37,7 @@ pub(crate) struct MapWanted {
     pub changed: Notify,
     /// A whole map, because increments did not fit.
     pub whole: AtomicBool,
-    /// The monitors have another map of this client's epoch, so the whole map is of another history.
+    /// The monitors have another map of this client's epoch, or have returned to an earlier epoch.
     pub is_other_history: AtomicBool,
 }
 
@@ -61,6 +66,11 @@ impl Monitors {
 
     /// Asks until there is an answer that is not `Retry`, or until the deadline.
     pub async fn ask(&self, request: ControlRequest, deadline: Option<Time>) -> Result<ControlReply> {
+        self.send(request.into(), deadline).await
+    }
+
+    /// Like [`Self::ask`], for a request of either family.
+    pub async fn send(&self, request: ControlCall, deadline: Option<Time>) -> Result<ControlReply> {
         let begun = boot_clock_now();
         let mut warn_at = begun + WARN_AFTER;
         let mut previous: Option<Error> = None;
@@ -79,7 +89,10 @@ impl Monitors {
                 let last = previous.filter(|previous| previous.kind == ErrorKind::Closed).unwrap_or(last);
                 let seconds = now.since(begun).as_secs();
                 let unknown = match request {
-                    ControlRequest::Command(_) => ", so the command may or may not have taken effect",
+                    ControlCall::Request(ControlRequest::Command(_))
+                    | ControlCall::Message(ControlMessage::Record { request: RecordRequest::Swap { .. }, .. }) => {
+                        ", so the command may or may not have taken effect"
+                    }
                     _ => "",
                 };
                 return Err(Error::retry(format!(
@@ -116,8 +129,25 @@ impl Monitors {
         })
     }
 
-    async fn ask_once(&self, request: &ControlRequest, timeout: Duration) -> Result<ControlReply> {
-        let reply = self.control.call(request.clone(), timeout).await?;
+    /// Whether the leader and its OSDs have a history without this map. Monitors before release 7 do not tell.
+    async fn deny(&self, own: &PublishedMap) -> bool {
+        // The monitors do not record the ids of read-only commands.
+        let id = CommandId { asker: 0, sequence: u64::MAX };
+        let arguments = [("epoch", own.epoch().0.to_string()), ("checksum", own.checksum().to_string())];
+        let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).into();
+        let request = CommandRequest { id, prefix: "mon check-history".to_owned(), arguments, input: Bytes::new() };
+        loop {
+            match self.ask_once(&ControlRequest::Command(request.clone()).into(), ROUND).await {
+                Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed) => {
+                    platform::pause(DENIAL_INTERVAL).await;
+                }
+                reply => return reply.is_err_and(|error| error.code() == Some(ErrorCode::Blocklisted)),
+            }
+        }
+    }
+
+    async fn ask_once(&self, request: &ControlCall, timeout: Duration) -> Result<ControlReply> {
+        let reply = self.control.send(request, timeout).await?;
         match reply {
             ControlReply::Failed(error) => Err(error),
             reply => Ok(reply),
@@ -132,6 +162,7 @@ pub(crate) async fn follow_maps(
     shares: mpsc::Sender<MapShare>,
     wanted: Arc<MapWanted>,
 ) {
+    let interrupted = Notify::new();
     let subscribe = async {
         loop {
             let have = maps.borrow().epoch();
@@ -145,7 +176,23 @@ pub(crate) async fn follow_maps(
                 }
                 Err(error) => tracing::debug!(%error, "subscribe to maps"),
             }
+            interrupted.notify_one();
             platform::pause(PAUSE).await;
+        }
+    };
+    // Monitors that have returned to an earlier epoch send nothing, and the client would wait until they pass its own.
+    let check_history = async {
+        loop {
+            interrupted.notified().await;
+            let own = Arc::clone(&maps.borrow());
+            let is_denied = monitors.deny(&own).await;
+            platform::pause(DENIAL_INTERVAL).await;
+            if is_denied && monitors.deny(&own).await {
+                wanted.is_other_history.store(true, Ordering::Relaxed);
+                // The driver reads the flag with each share. If it has ended, no operation waits.
+                let _ = shares.send(MapShare::default()).await;
+                return;
+            }
         }
     };
     // The configuration's monitors are only where it begins; from then on the map says where they are.
@@ -179,7 +226,7 @@ pub(crate) async fn follow_maps(
         }
     };
     // `follow` first: a subscription that begins with one known monitor ends when the client learns of more.
-    tokio::join!(follow, subscribe, fetch);
+    tokio::join!(follow, subscribe, fetch, check_history);
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use net::control::ControlClient;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use types::{Error, Result};
-use wire::{ControlReply, ControlRequest};
+use wire::{ControlCall, ControlReply, ControlRequest, unknown_message};
 
 /// Calls to monitors. A call that fails with kind `Retry` may have been heard all the same.
 #[async_trait::async_trait]
@@ -17,6 +17,14 @@ pub(crate) trait Calls: Send + Sync + 'static {
 
     /// Asks this address, once.
     async fn call_at(&self, address: SocketAddr, request: ControlRequest, deadline: Duration) -> Result<ControlReply>;
+
+    /// Like [`Self::call_at`], for a request of either family. By default, it acts like a daemon of release 6.
+    async fn send_at(&self, address: SocketAddr, call: ControlCall, deadline: Duration) -> Result<ControlReply> {
+        match call {
+            ControlCall::Request(request) => self.call_at(address, request, deadline).await,
+            ControlCall::Message(_) => Err(unknown_message()),
+        }
+    }
 }
 
 #[async_trait::async_trait]
@@ -27,6 +35,10 @@ impl Calls for ControlClient {
 
     async fn call_at(&self, address: SocketAddr, request: ControlRequest, deadline: Duration) -> Result<ControlReply> {
         Self::call_at(self, address, request, deadline).await
+    }
+
+    async fn send_at(&self, address: SocketAddr, call: ControlCall, deadline: Duration) -> Result<ControlReply> {
+        Self::send_at(self, address, &call, deadline).await
     }
 }
 

@@ -15,14 +15,14 @@ use std::{
 };
 
 use mon_state::{
-    Action, Applied, Census, Checks, Event, Founding, Leader, Quorum, Secrets, Token, Vitals, encode_entry,
+    Action, Applied, Census, Checks, Event, Founding, Leader, Quorum, Secrets, Sender, Token, Vitals, encode_entry,
 };
 use tokio::{
     sync::{mpsc, oneshot},
     time,
 };
 use types::{EntityName, Error, ErrorKind, MonId, Release, Result};
-use wire::{ControlReply, ControlRequest};
+use wire::{ControlCall, ControlReply};
 
 use crate::{
     consensus::{Consensus, SharedState, Standing},
@@ -53,7 +53,7 @@ pub(crate) struct Inquiry {
     pub release: Option<Release>,
     /// A census that was taken for this request.
     pub census: Option<Census>,
-    pub request: ControlRequest,
+    pub request: ControlCall,
     pub answer: oneshot::Sender<ControlReply>,
 }
 
@@ -217,7 +217,17 @@ impl Desk {
         if let Some(census) = inquiry.census {
             self.hear(Event::Census(census));
         }
-        self.hear(Event::Request { token, asker: inquiry.asker, release: inquiry.release, request: inquiry.request });
+        let Inquiry { asker, release, request, .. } = inquiry;
+        match request {
+            ControlCall::Request(request) => self.hear(Event::Request { token, asker, release, request }),
+            ControlCall::Message(message) => {
+                let Some(leading) = &mut self.leading else { return };
+                let (now, wall_ms, mut actions) = (self.host.now(), self.host.wall_ms(), Vec::new());
+                let sender = Sender { token, asker, release };
+                leading.machine.handle_message(now, wall_ms, &self.shared.read(), sender, message, &mut actions);
+                self.carry_out(actions, false);
+            }
+        }
     }
 
     fn hear_tick(&mut self) {
@@ -336,6 +346,12 @@ impl Desk {
         let state = self.shared.read();
         leading.machine.handle(self.host.now(), self.host.wall_ms(), &state, event, &mut actions);
         drop(state);
+        self.carry_out(actions, lost);
+    }
+
+    /// `lost` says that the actions follow from a lost proposal.
+    fn carry_out(&mut self, actions: Vec<Action>, lost: bool) {
+        let Some(leading) = &mut self.leading else { return };
         for action in actions {
             match action {
                 Action::Propose(entry) => {

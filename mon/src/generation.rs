@@ -19,7 +19,7 @@ use mon_state::EPOCHS_AHEAD;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use types::{EntityKind, EntityName, Epoch, Error, MonGroup, Result};
-use wire::ControlRequest;
+use wire::{ControlCall, ControlRequest};
 
 use crate::{
     calls::{Calls, ask_each},
@@ -89,10 +89,10 @@ pub(crate) struct GenerationFence(Mutex<Option<(Instant, Error)>>);
 
 impl GenerationFence {
     /// Fails with `Closed`, which sends the caller to another monitor.
-    pub fn check(&self, asker: &EntityName, request: &ControlRequest, own: Epoch) -> Result<()> {
+    pub fn check(&self, asker: &EntityName, request: &ControlCall, own: Epoch) -> Result<()> {
         let seen = match request {
-            ControlRequest::Boot(boot) => boot.newest_map,
-            ControlRequest::Beacon { epoch, .. } => *epoch,
+            ControlCall::Request(ControlRequest::Boot(boot)) => boot.newest_map,
+            ControlCall::Request(ControlRequest::Beacon { epoch, .. }) => *epoch,
             _ => Epoch::ZERO,
         };
         let mut blocked = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -120,20 +120,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_osd_of_a_later_generation_blocks_the_leader_while_it_calls() {
-        let beacon = |epoch| ControlRequest::Beacon {
-            osd: OsdId(0),
-            nonce: BootNonce(1),
-            epoch: Epoch(epoch),
-            lowest_needed: Epoch(1),
-            usage: StoreUsage::default(),
+        let beacon = |epoch| {
+            ControlCall::from(ControlRequest::Beacon {
+                osd: OsdId(0),
+                nonce: BootNonce(1),
+                epoch: Epoch(epoch),
+                lowest_needed: Epoch(1),
+                usage: StoreUsage::default(),
+            })
         };
         let (osd, client) = (EntityName::osd(OsdId(0)), EntityName::new(EntityKind::Client, "admin"));
         let (fence, own) = (GenerationFence::default(), Epoch(40));
         fence.check(&osd, &beacon(41), own).unwrap();
         fence.check(&client, &beacon(41 + EPOCHS_AHEAD), own).expect("a client cannot block the monitors");
         fence.check(&osd, &beacon(41 + EPOCHS_AHEAD), own).unwrap_err();
-        assert_eq!(fence.check(&client, &ControlRequest::GetTicket(None), own).unwrap_err().kind, ErrorKind::Closed);
+        assert_eq!(
+            fence.check(&client, &ControlRequest::GetTicket(None).into(), own).unwrap_err().kind,
+            ErrorKind::Closed
+        );
         tokio::time::advance(BLOCKED_FOR).await;
-        fence.check(&client, &ControlRequest::GetTicket(None), own).unwrap();
+        fence.check(&client, &ControlRequest::GetTicket(None).into(), own).unwrap();
     }
 }

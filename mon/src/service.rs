@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use types::{EntityKind, EntityName, Epoch, Error, ErrorKind, MonId, Release, Result};
-use wire::{ControlReply, ControlRequest, MapShare};
+use wire::{ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, RecordRequest};
 
 use crate::{
     backups::Backups,
@@ -106,7 +106,8 @@ impl Service {
     }
 
     /// Takes a census for a command that needs one. During an upgrade, OSD beacons trigger one periodically.
-    async fn census_for(&self, request: &ControlRequest) -> Option<Census> {
+    async fn census_for(&self, call: &ControlCall) -> Option<Census> {
+        let ControlCall::Request(request) = call else { return None };
         let is_due = match request {
             ControlRequest::Command(command) => needs_census(command),
             ControlRequest::Beacon { .. } => self.is_upgrade_census_due(),
@@ -185,7 +186,7 @@ impl Service {
         }
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         let asker = Asker { entity: peer.entity.clone(), release: Some(peer.release) };
-        let request = ControlRequest::GetMaps { have: self.shared.read().epoch() };
+        let request = ControlRequest::GetMaps { have: self.shared.read().epoch() }.into();
         let Ok(ControlReply::Maps(share)) = timeout_at(deadline, self.ask(asker, &request)).await else {
             return Ok(());
         };
@@ -238,7 +239,7 @@ impl Service {
     async fn ask_desk(
         &self,
         asker: &Asker,
-        request: &ControlRequest,
+        request: &ControlCall,
         deadline: Instant,
     ) -> Result<ControlReply, Unanswered> {
         let epoch = self.shared.read().epoch();
@@ -256,7 +257,14 @@ impl Service {
         let Ok(Ok(reply)) = timeout_at(deadline, answered).await else { return Err(Unanswered::NotLeading) };
         // A follower that forwards the reply may not have the change yet, so the leader waits for the backups. It also
         // waits after a read, which may reveal a key that another command has just stored.
-        if matches!(request, ControlRequest::Command(_)) {
+        if matches!(
+            request,
+            ControlCall::Request(ControlRequest::Command(_))
+                | ControlCall::Message(ControlMessage::Record {
+                    request: RecordRequest::List { .. } | RecordRequest::Swap { .. },
+                    ..
+                })
+        ) {
             self.backups.flush(&self.shared).await;
         }
         Ok(reply)
@@ -267,17 +275,13 @@ impl Service {
         &self,
         leader: MonId,
         asker: &Asker,
-        request: &ControlRequest,
+        request: &ControlCall,
         deadline: Instant,
     ) -> Result<ControlReply, Unanswered> {
         let Some(address) = self.address_of(leader) else { return Err(Unanswered::NotLeading) };
-        let forwarded = ControlRequest::Forwarded {
-            asker: asker.entity.clone(),
-            request: Box::new(request.clone()),
-            release: asker.release.map(|release| release.0),
-        };
+        let forwarded = request.clone().forwarded(asker.entity.clone(), asker.release.map(|release| release.0));
         let timeout = FORWARD_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
-        match self.client.call_at(address, forwarded, timeout).await {
+        match self.client.send_at(address, forwarded, timeout).await {
             Ok(ControlReply::Failed(error)) if error.kind == ErrorKind::Closed => Err(Unanswered::NotLeading),
             Ok(reply) => Ok(reply),
             Err(error) if error.kind == ErrorKind::Retry => {
@@ -289,7 +293,7 @@ impl Service {
     }
 
     /// Finds the leader and asks it, until it answers or patience ends.
-    async fn ask(&self, asker: Asker, request: &ControlRequest) -> ControlReply {
+    async fn ask(&self, asker: Asker, request: &ControlCall) -> ControlReply {
         let deadline = Instant::now() + PATIENCE;
         let no_leader_deadline = Instant::now() + NO_LEADER_PATIENCE;
         let mut standing = self.consensus.standing();
@@ -317,8 +321,10 @@ impl Service {
     }
 
     /// Passes a manager command that the leader approved to the active manager. Other replies are returned unchanged.
-    async fn relay_to_manager(&self, request: &ControlRequest, reply: ControlReply) -> ControlReply {
-        let (ControlRequest::Command(command), ControlReply::Answer(approval)) = (request, &reply) else {
+    async fn relay_to_manager(&self, request: &ControlCall, reply: ControlReply) -> ControlReply {
+        let (ControlCall::Request(ControlRequest::Command(command)), ControlReply::Answer(approval)) =
+            (request, &reply)
+        else {
             return reply;
         };
         let Some((address, command)) = manager_request(command, approval) else { return reply };
@@ -341,7 +347,7 @@ impl Service {
     }
 
     /// Answers what another monitor passed on, if this one leads.
-    async fn answer_forwarded(&self, peer: &ControlPeer, asker: &Asker, request: &ControlRequest) -> ControlReply {
+    async fn answer_forwarded(&self, peer: &ControlPeer, asker: &Asker, request: &ControlCall) -> ControlReply {
         if let Err(error) = self.check_monitor(peer) {
             // An outdated monitor must not relay a final refusal to a caller that can use another monitor.
             let is_outdated = peer.entity.kind == EntityKind::Mon;
@@ -386,13 +392,25 @@ impl ControlHandler for Service {
                 .await
                 .map_or_else(ControlReply::Failed, ControlReply::Consensus),
             ControlRequest::Forwarded { asker, request, release } => {
-                self.answer_forwarded(&peer, &Asker { entity: asker, release: release.map(Release) }, &request).await
+                let asker = Asker { entity: asker, release: release.map(Release) };
+                self.answer_forwarded(&peer, &asker, &(*request).into()).await
             }
             request => {
                 self.hold_watch(&request).await;
+                let request = request.into();
                 let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
                 self.relay_to_manager(&request, reply).await
             }
+        }
+    }
+
+    async fn handle_message(&self, peer: ControlPeer, message: ControlMessage) -> ControlReply {
+        match message {
+            ControlMessage::Forwarded { asker, release, message } => {
+                let asker = Asker { entity: asker, release: release.map(Release) };
+                self.answer_forwarded(&peer, &asker, &(*message).into()).await
+            }
+            message => self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &message.into()).await,
         }
     }
 

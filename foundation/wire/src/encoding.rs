@@ -16,6 +16,7 @@
 mod bounds;
 mod client;
 mod control;
+mod control_message;
 mod field;
 mod message;
 mod object;
@@ -29,6 +30,7 @@ pub use control::{
     decode_control_reply, decode_control_request, decode_fault_report, decode_map_share, decode_space_report,
     encode_control_reply, encode_control_request, encode_fault_report, encode_map_share, encode_space_report,
 };
+pub use control_message::{decode_control_message, decode_message_reply, encode_control_message, encode_message_reply};
 pub use message::{EncodedMessage, decode_message, encode_message, encode_padded_message};
 pub use persisted::{
     LogBundle, decode_history, decode_inconsistent_object, decode_log_bundle, decode_log_entry, decode_missing_object,

@@ -11,6 +11,7 @@
 
 mod client_op;
 mod control;
+mod control_message;
 mod direct_read;
 mod encoding;
 mod faults;
@@ -36,6 +37,10 @@ pub use control::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
     FailureEvidence, OsdBoot, OsdFailure, Secret,
 };
+#[doc(hidden)]
+pub use control_message::{
+    ConditionReport, ControlCall, ControlMessage, MessageReply, RecordRequest, is_unknown_message, unknown_message,
+};
 pub use direct_read::{DIRECT_READ_BYTES_MIN, direct_read_of};
 pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_fault_report, decode_history,
@@ -46,6 +51,8 @@ pub use encoding::{
     encode_message, encode_missing_object, encode_object_info, encode_padded_message, encode_past_intervals,
     encode_pg_info, encode_request_outcome, encode_scrub_record, encode_space_report, encode_undo,
 };
+#[doc(hidden)]
+pub use encoding::{decode_control_message, decode_message_reply, encode_control_message, encode_message_reply};
 pub use faults::{FaultReport, SlowLink};
 pub use heartbeat::{NetworkStack, Ping, Pong};
 pub use map_share::MapShare;

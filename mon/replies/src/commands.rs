@@ -38,3 +38,12 @@ pub struct Argument {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max: Option<u64>,
 }
+
+/// What a command may do. A command that only reads or creates may use a server that the user has not named.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Effect {
+    Reads,
+    Creates,
+    Changes,
+}

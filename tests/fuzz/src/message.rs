@@ -51,6 +51,8 @@ pub(crate) fn control_plane(bytes: &[u8]) {
     let Some((which, bytes)) = bytes.split_first() else { return };
     check_round_trip(bytes, wire::decode_space_report, wire::encode_space_report);
     check_round_trip(bytes, wire::decode_fault_report, wire::encode_fault_report);
+    check_round_trip(bytes, wire::decode_control_message, wire::encode_control_message);
+    check_round_trip(bytes, wire::decode_message_reply, wire::encode_message_reply);
     match which % 3 {
         0 => check_round_trip(bytes, decode_control_request, encode_control_request),
         1 => check_round_trip(bytes, decode_control_reply, encode_control_reply),

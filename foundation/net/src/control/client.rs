@@ -18,10 +18,13 @@ use tokio::{
 };
 use tonic::{Code, Request, Status, Streaming, client::Grpc, codegen::http::uri::PathAndQuery, transport::Channel};
 use types::{Backoff, EntityName, Epoch, Error, ErrorKind, Result, Seed, limits};
-use wire::{ControlReply, ControlRequest, MapShare, decode_control_reply, decode_map_share, encode_control_request};
+use wire::{
+    ControlCall, ControlReply, ControlRequest, MapShare, decode_control_reply, decode_map_share,
+    encode_control_message, encode_control_request, unknown_message,
+};
 
 use super::{
-    codec::{CALL, HELLO, PROVE, RawCodec, SUBSCRIBE},
+    codec::{CALL, HELLO, PROVE, RawCodec, SEND, SUBSCRIBE},
     sealed::{Purpose, SEALED_HEAD_BYTES, Sealed, seal},
     transport::{Pings, open_channel},
 };
@@ -79,6 +82,28 @@ pub struct ControlClient {
     inner: Arc<Inner>,
 }
 
+/// A call as it is sent, before the seal of each attempt.
+#[derive(Clone)]
+struct Encoded {
+    path: &'static str,
+    purpose: Purpose,
+    body: Bytes,
+}
+
+impl Encoded {
+    fn of(call: &ControlCall) -> Result<Self> {
+        let (path, purpose, body) = match call {
+            ControlCall::Request(request) => (CALL, Purpose::Call, encode_control_request(request)),
+            ControlCall::Message(message) => (SEND, Purpose::Send, encode_control_message(message)),
+        };
+        if body.len() > limits::CONTROL_MESSAGE_BYTES_MAX {
+            let (length, limit) = (body.len(), limits::CONTROL_MESSAGE_BYTES_MAX);
+            return Err(Error::invalid(format!("the request has {length} bytes; the limit is {limit}")));
+        }
+        Ok(Self { path, purpose, body })
+    }
+}
+
 /// Why one attempt failed.
 enum AttemptError {
     /// Nobody could be asked, or the answer did not come; another address may do.
@@ -134,7 +159,14 @@ impl Link {
     async fn unary(&self, path: &'static str, message: Bytes) -> Result<Bytes, AttemptError> {
         let mut grpc = self.grpc().await?;
         let outcome = grpc.unary(Request::new(message), PathAndQuery::from_static(path), RawCodec).await;
-        Ok(outcome.map_err(|status| from_status(self.address, &status))?.into_inner())
+        match outcome {
+            Ok(response) => Ok(response.into_inner()),
+            // Daemons before release 7 lack the method.
+            Err(status) if path == SEND && status.code() == Code::Unimplemented => {
+                Err(AttemptError::Final(unknown_message().context(self.address)))
+            }
+            Err(status) => Err(from_status(self.address, &status)),
+        }
     }
 
     /// Callers retry, so only the first of several equal refusals is a warning.
@@ -243,9 +275,9 @@ impl Link {
         Err(unreachable(self.address, "it keeps dropping the session"))
     }
 
-    async fn call(&self, own: &Identity, body: &Bytes) -> Result<ControlReply, AttemptError> {
-        let send = |message| self.unary(CALL, message);
-        let (session, counter, answer) = self.sealed(own, Purpose::Call, body, send).await?;
+    async fn call(&self, own: &Identity, call: &Encoded) -> Result<ControlReply, AttemptError> {
+        let send = |message| self.unary(call.path, message);
+        let (session, counter, answer) = self.sealed(own, call.purpose, &call.body, send).await?;
         let opened = Sealed::split(answer)
             .filter(|sealed| sealed.session == session.number && sealed.counter == counter)
             .and_then(|sealed| sealed.open(&session.key, Purpose::Reply))
@@ -332,20 +364,17 @@ impl ControlClient {
         Ok(link)
     }
 
-    fn encode(request: &ControlRequest) -> Result<Bytes> {
-        let body = encode_control_request(request);
-        if body.len() > limits::CONTROL_MESSAGE_BYTES_MAX {
-            let (length, limit) = (body.len(), limits::CONTROL_MESSAGE_BYTES_MAX);
-            return Err(Error::invalid(format!("the request has {length} bytes; the limit is {limit}")));
-        }
-        Ok(body)
-    }
-
     /// Asks whoever of the addresses answers, and asks again until the deadline: requests are such that a repeat does
     /// no harm. The server's own refusals come as `ControlReply::Failed`; one that takes no part at present (`Closed`) is
     /// no answer, and the next one is asked.
     pub async fn call(&self, request: ControlRequest, deadline: Duration) -> Result<ControlReply> {
-        let body = Self::encode(&request)?;
+        self.send(&request.into(), deadline).await
+    }
+
+    /// Like [`Self::call`], for a request of either family.
+    #[doc(hidden)]
+    pub async fn send(&self, call: &ControlCall, deadline: Duration) -> Result<ControlReply> {
+        let body = Encoded::of(call)?;
         self.try_addresses(Instant::now() + deadline, |link| {
             let body = body.clone();
             async move {
@@ -367,7 +396,13 @@ impl ControlClient {
         request: ControlRequest,
         deadline: Duration,
     ) -> Result<ControlReply> {
-        self.call_once(address, Pings::Frequent, request, deadline).await
+        self.send_at(address, &request.into(), deadline).await
+    }
+
+    /// Like [`Self::call_at`], for a request of either family.
+    #[doc(hidden)]
+    pub async fn send_at(&self, address: SocketAddr, call: &ControlCall, deadline: Duration) -> Result<ControlReply> {
+        self.call_once(address, Pings::Frequent, call, deadline).await
     }
 
     /// Asks this address once, at less cost than [`Self::call_at`], for a request that repeats while the cluster is
@@ -378,17 +413,17 @@ impl ControlClient {
         request: ControlRequest,
         deadline: Duration,
     ) -> Result<ControlReply> {
-        self.call_once(address, Pings::Rare, request, deadline).await
+        self.call_once(address, Pings::Rare, &request.into(), deadline).await
     }
 
     async fn call_once(
         &self,
         address: SocketAddr,
         pings: Pings,
-        request: ControlRequest,
+        call: &ControlCall,
         deadline: Duration,
     ) -> Result<ControlReply> {
-        let body = Self::encode(&request)?;
+        let body = Encoded::of(call)?;
         let link = self.link(address, pings)?;
         flatten(address, timeout_at(Instant::now() + deadline, link.call(&self.inner.identity, &body)).await)
     }
@@ -396,7 +431,7 @@ impl ControlClient {
     /// Whether a server of this cluster runs at `address`, even if it refuses this client's key.
     pub async fn probe(&self, address: SocketAddr, deadline: Duration) -> Result<bool> {
         let link = self.link(address, Pings::Frequent)?;
-        let request = Self::encode(&ControlRequest::GetMaps { have: Epoch::ZERO })?;
+        let request = Encoded::of(&ControlRequest::GetMaps { have: Epoch::ZERO }.into())?;
         let outcome = timeout_at(Instant::now() + deadline, link.call(&self.inner.identity, &request)).await;
         // A server checks the cluster ID before the key.
         Ok(matches!(outcome, Ok(Ok(_) | Err(AttemptError::Refused(Refusal { reason: RefusalReason::WrongKey, .. })))))

@@ -10,6 +10,7 @@ pub(super) const SERVICE: &str = "ika.control.v1.Control";
 pub(super) const HELLO: &str = "/ika.control.v1.Control/Hello";
 pub(super) const PROVE: &str = "/ika.control.v1.Control/Prove";
 pub(super) const CALL: &str = "/ika.control.v1.Control/Call";
+pub(super) const SEND: &str = "/ika.control.v1.Control/Send";
 pub(super) const SUBSCRIBE: &str = "/ika.control.v1.Control/Subscribe";
 
 /// A gRPC codec that leaves messages encoded, so that one router serves every method.

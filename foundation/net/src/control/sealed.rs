@@ -20,6 +20,8 @@ pub(super) enum Purpose {
     Subscribe,
     /// An item of the subscription that this counter began; the message's own counter is the item's index.
     Share(u64),
+    /// A typed control message. Its reply has the purpose `Reply`.
+    Send,
 }
 
 impl Purpose {
@@ -29,6 +31,7 @@ impl Purpose {
             Self::Reply => (2, 0),
             Self::Subscribe => (3, 0),
             Self::Share(counter) => (4, counter),
+            Self::Send => (5, 0),
         };
         let mut label = [0; 9];
         label[0] = kind;

@@ -17,10 +17,13 @@ use tonic::{
     transport::Server,
 };
 use types::{EntityName, Epoch, Error, Release, Result, limits};
-use wire::{ControlReply, ControlRequest, MapShare, decode_control_request, encode_control_reply, encode_map_share};
+use wire::{
+    ControlMessage, ControlReply, ControlRequest, MapShare, decode_control_message, decode_control_request,
+    encode_control_reply, encode_map_share, unknown_message,
+};
 
 use super::{
-    codec::{CALL, HELLO, PROVE, RawCodec, SERVICE, SUBSCRIBE},
+    codec::{CALL, HELLO, PROVE, RawCodec, SEND, SERVICE, SUBSCRIBE},
     incoming::{Guest, incoming, stops},
     sealed::{Purpose, SEALED_HEAD_BYTES, seal},
     sessions::{Doubt, ServerSession, Sessions},
@@ -50,6 +53,12 @@ pub struct ControlPeer {
 pub trait ControlHandler: Send + Sync + 'static {
     /// Answers a request of a proved peer.
     async fn handle(&self, peer: ControlPeer, request: ControlRequest) -> ControlReply;
+
+    /// Handles a typed message. By default, the message is refused as unknown.
+    #[doc(hidden)]
+    async fn handle_message(&self, _peer: ControlPeer, _message: ControlMessage) -> ControlReply {
+        ControlReply::Failed(unknown_message())
+    }
 
     /// Maps behind `have`, and then every new one, until the receiver is dropped. The sender decides what to do with a
     /// subscriber that does not keep up; ending the channel makes it subscribe again with what it has.
@@ -208,11 +217,16 @@ impl ControlService {
         }
     }
 
-    async fn call(self, message: Bytes) -> Result<Bytes, Status> {
-        let (session, number, counter, body) = self.open(message, Purpose::Call)?;
-        let reply = match decode_control_request(&body) {
-            Ok(request) => tokio::select! {
-                reply = self.handler.handle(session.peer.clone(), request) => reply,
+    async fn call(self, message: Bytes, purpose: Purpose) -> Result<Bytes, Status> {
+        let (session, number, counter, body) = self.open(message, purpose)?;
+        let peer = session.peer.clone();
+        let handling = match purpose {
+            Purpose::Send => decode_control_message(&body).map(|message| self.handler.handle_message(peer, message)),
+            _ => decode_control_request(&body).map(|request| self.handler.handle(peer, request)),
+        };
+        let reply = match handling {
+            Ok(handling) => tokio::select! {
+                reply = handling => reply,
                 () = stops(self.stopping.clone()) => return Err(Status::unavailable("the server is shutting down")),
             },
             Err(error) => ControlReply::Failed(error),
@@ -247,7 +261,7 @@ type ShareStream = Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>;
 enum Unary {
     Hello(ControlService),
     Prove(ControlService),
-    Call(ControlService),
+    Call(ControlService, Purpose),
 }
 
 impl UnaryService<Bytes> for Unary {
@@ -265,9 +279,9 @@ impl UnaryService<Bytes> for Unary {
                 let answer = service.prove(&message);
                 Box::pin(async move { answer.map(Response::new) })
             }
-            Self::Call(service) => {
-                let service = service.clone();
-                Box::pin(async move { service.call(message).await.map(Response::new) })
+            Self::Call(service, purpose) => {
+                let (service, purpose) = (service.clone(), *purpose);
+                Box::pin(async move { service.call(message, purpose).await.map(Response::new) })
             }
         }
     }
@@ -312,9 +326,10 @@ impl Service<http::Request<Body>> for ControlService {
                 let mut grpc = grpc(handshake_bytes_max);
                 Box::pin(async move { Ok(grpc.unary(Unary::Prove(service), request).await) })
             }
-            CALL => {
+            path @ (CALL | SEND) => {
+                let purpose = if path == SEND { Purpose::Send } else { Purpose::Call };
                 let mut grpc = grpc(message_bytes_max);
-                Box::pin(async move { Ok(grpc.unary(Unary::Call(service), request).await) })
+                Box::pin(async move { Ok(grpc.unary(Unary::Call(service, purpose), request).await) })
             }
             SUBSCRIBE => {
                 let mut grpc = grpc(handshake_bytes_max);

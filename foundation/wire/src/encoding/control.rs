@@ -83,7 +83,7 @@ choice!(ControlReply {
 const VERSION: u8 = 1;
 const OLDEST_READER: u8 = 1;
 
-fn encode(value: &impl Record) -> Bytes {
+pub(super) fn encode(value: &impl Record) -> Bytes {
     let mut out = Encoder::inline(256);
     out.raw_byte(VERSION);
     out.raw_byte(OLDEST_READER);
@@ -91,7 +91,7 @@ fn encode(value: &impl Record) -> Bytes {
     out.finish().0.into()
 }
 
-fn decode<T: Record>(what: &str, bytes: &[u8]) -> Result<T> {
+pub(super) fn decode<T: Record>(what: &str, bytes: &[u8]) -> Result<T> {
     if bytes.len() > limits::CONTROL_MESSAGE_BYTES_MAX {
         let (length, limit) = (bytes.len(), limits::CONTROL_MESSAGE_BYTES_MAX);
         return Err(Error::invalid(format!("the {what} has {length} bytes; the limit is {limit}")));
