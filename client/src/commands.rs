@@ -74,9 +74,9 @@ impl Cluster {
     /// ```
     /// # testing::run(async |pool| {
     /// # let cluster = pool.cluster();
-    /// cluster.command_line(&["config-key", "set", "site name", "Main  Street"], "").await?;
-    /// let reply = cluster.command_line(&["config-key", "get", "site name"], "").await?;
-    /// assert_eq!(reply.output, "Main  Street");
+    /// cluster.command_line(&["log", "moved to Main  Street"], "").await?;
+    /// let reply = cluster.command_line(&["log", "last", "20"], "").await?;
+    /// assert!(String::from_utf8_lossy(&reply.output).contains("Main  Street"));
     /// # Ok(())
     /// # });
     /// ```

@@ -14,16 +14,14 @@ mod users;
 
 use std::{fmt, num::NonZeroU32};
 
-use bytes::Bytes;
 use platform::random_bytes;
+use records::{DASHBOARD_PASSWORD, DASHBOARD_URL};
 use ring::pbkdf2;
-use types::{Error, ErrorKind, Result, config_keys::DASHBOARD_URL};
+use types::{Error, Result};
 
-use crate::{Cluster, CommandArguments};
+use crate::Cluster;
 
 pub use users::{DashboardRole, DashboardUser};
-
-const PASSWORD_KEY: &str = "mgr/dashboard/password";
 
 const SCHEME: &str = "pbkdf2-sha256";
 /// OWASP's advice for PBKDF2 with HMAC-SHA-256: a tenth of a second for each guess.
@@ -124,7 +122,8 @@ impl PasswordHash {
         };
         let damaged = || {
             Error::damaged(format!(
-                "invalid {PASSWORD_KEY}: expected a {SCHEME} hash; set a new password with `ika dashboard password`"
+                "invalid {}: expected a {SCHEME} hash; set a new password with `ika dashboard password`",
+                &*records::Key::from(DASHBOARD_PASSWORD)
             ))
         };
         understood().ok_or_else(damaged)
@@ -142,41 +141,22 @@ pub fn generate_password() -> Result<String> {
 impl Cluster {
     /// The password hash of the dashboard user `admin`, or `None` if no password is set.
     pub async fn dashboard_password(&self) -> Result<Option<PasswordHash>> {
-        self.key_value(PASSWORD_KEY).await?.map(|text| PasswordHash::parse(&text)).transpose()
+        self.record(DASHBOARD_PASSWORD).text().await?.map(|text| PasswordHash::parse(&text)).transpose()
     }
 
     /// Sets the password of the user `admin`. Sessions that were opened with the previous password end within seconds.
     pub async fn set_dashboard_password(&self, hash: &PasswordHash) -> Result<()> {
-        self.set_key_value(PASSWORD_KEY, hash.to_text()).await
+        self.record(DASHBOARD_PASSWORD).set_text(hash.to_text()).await
     }
 
     /// The URL of the active manager's dashboard, or `None` if no manager has served one.
     pub async fn dashboard_url(&self) -> Result<Option<String>> {
-        self.key_value(DASHBOARD_URL).await
+        self.record(DASHBOARD_URL).text().await
     }
 
     /// Publishes the dashboard URL. Called by the active manager.
     pub async fn set_dashboard_url(&self, url: &str) -> Result<()> {
-        self.set_key_value(DASHBOARD_URL, url.to_owned()).await
-    }
-
-    /// The text under a key of the monitors' key-value store (`config-key`), or `None` if the key does not exist.
-    pub async fn key_value(&self, key: &str) -> Result<Option<String>> {
-        let arguments = CommandArguments::from([("key".to_owned(), key.to_owned())]);
-        match self.command("config-key get", arguments, Bytes::new()).await {
-            Ok(answer) => {
-                let text = String::from_utf8(answer.output.into());
-                text.map(Some).map_err(|_| Error::damaged(format!("the value of {key} is not valid UTF-8")))
-            }
-            Err(error) if error.kind == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Stores text under a key of the monitors' key-value store (`config-key`).
-    pub async fn set_key_value(&self, key: &str, value: String) -> Result<()> {
-        let arguments = CommandArguments::from([("key".to_owned(), key.to_owned()), ("val".to_owned(), value)]);
-        self.command("config-key set", arguments, Bytes::new()).await.map(drop)
+        self.record(DASHBOARD_URL).set_text(url.to_owned()).await
     }
 }
 

@@ -55,6 +55,7 @@ mod object;
 mod operation;
 mod placement_group;
 mod pool;
+mod record_store;
 mod sessions;
 mod snapshots;
 mod striper;
@@ -87,6 +88,10 @@ pub use object::{Object, ObjectStat};
 pub use operation::{OpBuilder, RESERVE_OPERATION_BYTES_MAX, is_outcome_unknown};
 pub use placement_group::InconsistentObjects;
 pub use pool::Pool;
+#[doc(hidden)]
+pub use record_store::{Record, decode_record};
+#[doc(hidden)]
+pub use records;
 pub use snapshots::{PoolSnapshots, SelfManagedSnapshots, Snapshot, SnapshotContext};
 pub use striper::{ObjectForm, StripeExtent, StripeLayout, StripeStore, StripedStat, StripedWriter, Striper};
 pub use verify::{Difference, PgVerdict};

@@ -2,10 +2,11 @@
 
 use std::{fmt, str::FromStr};
 
+use records::{DASHBOARD_PASSWORD, DASHBOARD_ROLE, Key};
 use types::{Error, Result};
 
-use super::{PASSWORD_KEY, PasswordHash};
-use crate::{Cluster, CommandArguments};
+use super::PasswordHash;
+use crate::Cluster;
 
 const NAME_BYTES_MAX: usize = 64;
 
@@ -74,33 +75,30 @@ fn check_name(name: &str) -> Result<()> {
     )))
 }
 
-fn password_key(name: &str) -> Result<String> {
+fn password_key(name: &str) -> Result<Key> {
     check_name(name)?;
-    Ok(if name == DashboardUser::DEFAULT_NAME { PASSWORD_KEY.to_owned() } else { format!("{PASSWORD_KEY}/{name}") })
+    Ok(if name == DashboardUser::DEFAULT_NAME { DASHBOARD_PASSWORD.into() } else { DASHBOARD_PASSWORD.of(name) })
 }
 
-fn role_key(name: &str) -> Result<String> {
-    check_name(name).map(|()| format!("mgr/dashboard/role/{name}"))
+fn role_key(name: &str) -> Result<Key> {
+    check_name(name).map(|()| DASHBOARD_ROLE.of(name))
 }
 
 impl Cluster {
     /// The dashboard user of this name, or `None` if there is none.
     pub async fn dashboard_user(&self, name: &str) -> Result<Option<DashboardUser>> {
-        let Some(password) = self.key_value(&password_key(name)?).await? else { return Ok(None) };
-        let role = self.key_value(&role_key(name)?).await?.and_then(|role| role.parse().ok());
+        let Some(password) = self.record(password_key(name)?).text().await? else { return Ok(None) };
+        let role = self.record(role_key(name)?).text().await?.and_then(|role| role.parse().ok());
         let (role, password) = (role.unwrap_or(DashboardRole::ReadOnly), PasswordHash::parse(&password)?);
         Ok(Some(DashboardUser { name: name.to_owned(), role, password }))
     }
 
     /// All dashboard users, by name.
     pub async fn dashboard_users(&self) -> Result<Vec<DashboardUser>> {
-        let keys: Vec<String> = self.command_as("config-key ls", CommandArguments::new()).await?;
-        let names = keys.iter().filter_map(|key| match key.strip_prefix(PASSWORD_KEY)? {
-            "" => Some(DashboardUser::DEFAULT_NAME),
-            rest => rest.strip_prefix('/').filter(|name| check_name(name).is_ok()),
-        });
+        let mut names = std::collections::BTreeSet::from_iter(self.record_names(DASHBOARD_PASSWORD).await?);
+        names.insert(DashboardUser::DEFAULT_NAME.to_owned());
         let mut users = Vec::new();
-        for name in names.collect::<std::collections::BTreeSet<_>>() {
+        for name in names.iter().filter(|name| check_name(name).is_ok()) {
             users.extend(self.dashboard_user(name).await?);
         }
         Ok(users)
@@ -108,19 +106,17 @@ impl Cluster {
 
     /// Sets the role of a user. Set it before the first password: the user exists from the moment it has a password.
     pub async fn set_dashboard_user_role(&self, name: &str, role: DashboardRole) -> Result<()> {
-        self.set_key_value(&role_key(name)?, role.to_string()).await
+        self.record(role_key(name)?).set_text(role.to_string()).await
     }
 
     /// Sets the password of a user, which ends the user's sessions within seconds.
     pub async fn set_dashboard_user_password(&self, name: &str, hash: &PasswordHash) -> Result<()> {
-        self.set_key_value(&password_key(name)?, hash.to_text()).await
+        self.record(password_key(name)?).set_text(hash.to_text()).await
     }
 
     /// Removes a user, which ends the user's sessions within seconds.
     pub async fn remove_dashboard_user(&self, name: &str) -> Result<()> {
-        for key in [password_key(name)?, role_key(name)?] {
-            self.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
-        }
-        Ok(())
+        self.record(password_key(name)?).remove().await?;
+        self.record(role_key(name)?).remove().await
     }
 }

@@ -93,8 +93,8 @@ impl ConditionReport {
 pub enum RecordRequest {
     /// Reads one page of records, in key order. The reply is [`MessageReply::Page`].
     List {
-        /// A record is listed if its key begins with one of these.
-        prefixes: Vec<String>,
+        /// A record is listed if its key matches one of these patterns of the crate `ika-records`.
+        patterns: Vec<String>,
         /// The `next` of the previous page.
         after: Option<String>,
     },
@@ -109,8 +109,8 @@ pub enum RecordRequest {
     },
     /// Waits until the digest of some records differs from `seen`. The reply is [`MessageReply::Digest`].
     Watch {
-        /// A record is watched if its key begins with one of these.
-        prefixes: Vec<String>,
+        /// A record is watched if its key matches one of these patterns of the crate `ika-records`.
+        patterns: Vec<String>,
         /// The digest from the previous reply.
         seen: u64,
         /// The longest time to wait.
@@ -133,8 +133,8 @@ pub enum MessageReply {
     },
     /// The record was replaced.
     Swapped,
-    /// The record was not replaced, because it has this value.
-    Differs(Option<Bytes>),
+    /// The record was not replaced, because it has another value.
+    Differs,
     /// The current digest of the watched records.
     Digest(u64),
 }

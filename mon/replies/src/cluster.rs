@@ -55,3 +55,7 @@ pub struct Load {
     pub write_ops: u64,
     pub write_bytes: u64,
 }
+
+/// Begins each entry of the dashboard in the cluster log.
+#[doc(hidden)]
+pub const AUDIT_PREFIX: &str = "audit: ";

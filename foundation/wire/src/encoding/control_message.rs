@@ -12,9 +12,9 @@ use crate::{ConditionReport, ControlMessage, MessageReply, RecordRequest, unknow
 record!(ConditionReport { 1 code, 2 subject, 3 detail });
 
 choice!(RecordRequest {
-    1 List { 1 prefixes, 2 after },
+    1 List { 1 patterns, 2 after },
     2 Swap { 1 key, 2 expected, 3 value },
-    3 Watch { 1 prefixes, 2 seen, 3 wait },
+    3 Watch { 1 patterns, 2 seen, 3 wait },
 });
 
 choice!(ControlMessage {
@@ -27,7 +27,7 @@ choice!(MessageReply {
     1 Done,
     2 Page { 1 records, 2 next },
     3 Swapped,
-    4 Differs(1 value),
+    4 Differs,
     5 Digest(1 digest),
 });
 
@@ -88,14 +88,14 @@ mod tests {
     #[test]
     fn messages_keep_their_bytes() {
         let report = ControlMessage::Report(ConditionReport::new("C", "s", "d"));
-        let prefixes = vec!["a/".to_owned(), String::new()];
+        let patterns = vec!["a/".to_owned(), String::new()];
         let messages = [
             report.clone(),
             forwarded(report),
-            record(RecordRequest::List { prefixes: prefixes.clone(), after: Some("a/b".to_owned()) }),
+            record(RecordRequest::List { patterns: patterns.clone(), after: Some("a/b".to_owned()) }),
             // An empty value differs from an absent one.
             record(RecordRequest::Swap { key: "k".to_owned(), expected: Some(Bytes::new()), value: None }),
-            record(RecordRequest::Watch { prefixes, seen: 9, wait: Duration::from_secs(3) }),
+            record(RecordRequest::Watch { patterns, seen: 9, wait: Duration::from_secs(3) }),
         ];
         for message in &messages {
             assert_eq!(&decode_control_message(&encode_control_message(message)).unwrap(), message);
@@ -118,7 +118,7 @@ mod tests {
             MessageReply::Done,
             MessageReply::Page { records: vec![("k".to_owned(), "v".into())], next: Some("k".to_owned()) },
             MessageReply::Swapped,
-            MessageReply::Differs(Some(Bytes::new())),
+            MessageReply::Differs,
             MessageReply::Digest(9),
         ];
         for reply in &replies {
@@ -126,7 +126,7 @@ mod tests {
         }
         assert_eq!(
             replies.map(|reply| hex(&encode_message_reply(&reply))),
-            ["01010a00", "0101120b0a060a016b12017612016b", "01011a00", "010122020a00", "01012a020809"]
+            ["01010a00", "0101120b0a060a016b12017612016b", "01011a00", "01012200", "01012a020809"]
         );
     }
 
