@@ -4,7 +4,10 @@
 //! creates the key of an NBD or NFS server, and leaves it in `host/HOST/ROLE-key` for the host's agent.
 
 use anyhow::{Context, Result};
-use client::{Cluster, ErrorKind};
+use client::{
+    Cluster, ErrorKind,
+    records::{Key, NBD_KEY, NFS_KEY},
+};
 use types::JOBS_POOL;
 
 use crate::{
@@ -18,11 +21,11 @@ use crate::{
         mode::Managed,
         plan::{Daemon, Role},
     },
-    system::monitor_commands::{REPLY_TIMEOUT, command, connect},
+    system::monitor_commands::{REPLY_TIMEOUT, connect},
 };
 
-fn key_name(server: &Daemon) -> String {
-    format!("host/{}/{}-key", server.id, server.role.name())
+fn key_name(server: &Daemon) -> Key {
+    if server.role == Role::Nbd { NBD_KEY } else { NFS_KEY }.of(&server.id)
 }
 
 /// Runs a worker while this host has a monitor and the cluster has jobs.
@@ -47,16 +50,16 @@ pub(crate) async fn apply_job_worker(seen: &Folder, cluster: &Cluster) -> Result
 
 /// The planner's part for a host that gets the role `nbd` or `nfs`.
 pub(crate) async fn publish_key(cluster: &Cluster, server: &Daemon) -> Result<()> {
-    Ok(cluster.set_key_value(&key_name(server), provide_server_key(cluster, server).await?).await?)
+    Ok(cluster.record(key_name(server)).set_text(provide_server_key(cluster, server).await?).await?)
 }
 
 pub(crate) async fn is_key_published(cluster: &Cluster, server: &Daemon) -> Result<bool> {
-    Ok(cluster.key_value(&key_name(server)).await?.is_some())
+    Ok(cluster.record(key_name(server)).exists().await?)
 }
 
 /// The agent's part.
 pub(crate) async fn fetch_key(folder: &Folder, cluster: &Cluster, server: &Daemon) -> Result<()> {
-    let key = cluster.key_value(&key_name(server)).await?;
+    let key = cluster.record(key_name(server)).text().await?;
     store_key(folder, server, &key.with_context(|| format!("the planner has not created a key for {}", server.name))?)
 }
 
@@ -67,7 +70,7 @@ pub(crate) async fn revoke_keys(cluster: &Cluster, host: &str) -> Result<()> {
             Err(error) if error.kind == ErrorKind::NotFound => {}
             reply => drop(reply?),
         }
-        command(cluster, "config-key rm", &[("key", &key_name(&daemon))]).await?;
     }
-    Ok(())
+    cluster.record(NBD_KEY.of(host)).remove().await?;
+    Ok(cluster.record(NFS_KEY.of(host)).remove().await?)
 }

@@ -3,7 +3,10 @@
 use std::{net::TcpListener, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use client::{Cluster, Config, ErrorKind};
+use client::{
+    Cluster, Config, ErrorKind,
+    records::{ALLOWED_ROLES, DISK_REQUEST, FLOATING_ADDRESS, HOST_ASSIGNMENT, HOST_REQUEST, NBD_KEY, NFS_KEY},
+};
 use replies::auth::PendingKey;
 use serde::Deserialize;
 use serde_json::Value;
@@ -23,7 +26,7 @@ use crate::{
     system::monitor_commands::{REPLY_TIMEOUT, query},
 };
 
-/// One attempt of `mon watch`, including the three seconds for which the monitors delay it.
+/// One attempt of a watch, including the three seconds for which the monitors delay it.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection with the key of a host's agent.
@@ -57,33 +60,32 @@ impl AgentConnection {
     }
 }
 
-/// The part of `mon stat` that changes with every write to the monitors, and with their quorum.
+/// What the duties depend on: this host's records and pending key, the map, and the quorum.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 struct MonitorState {
-    /// Monitors before release 5 do not send it.
-    sequence: Option<u64>,
+    #[serde(skip)]
+    digest: u64,
     leader: Option<String>,
     quorum: Value,
 }
 
 impl MonitorState {
-    /// The monitors delay their reply for a few seconds, unless their state is newer than this one.
+    /// Takes a few seconds, unless the state differs from this one.
     async fn fetch_next(&self, AgentConnection { cluster, host, .. }: &AgentConnection) -> Result<Self> {
-        let sequence = self.sequence.map(|sequence| sequence.to_string());
-        let mut arguments = vec![("kind", "agent"), ("id", host.as_str())];
-        arguments.extend(sequence.as_deref().map(|sequence| ("after", sequence)));
-        match query(&cluster.with_timeouts(None, Some(WATCH_TIMEOUT)), "mon watch", &arguments).await {
-            // Monitors before release 5 do not know the command. Slow ones have too little time left after the delay.
-            Err(error) if has_kind(&error, ErrorKind::Invalid) || has_kind(&error, ErrorKind::Retry) => {
-                query(cluster, "mon stat", &[]).await
-            }
+        let own =
+            [HOST_REQUEST, HOST_ASSIGNMENT, ALLOWED_ROLES, DISK_REQUEST, NBD_KEY, NFS_KEY].map(|kind| kind.of(host));
+        let keys: Vec<&str> = own.iter().map(|key| &**key).chain([FLOATING_ADDRESS.pattern]).collect();
+        let digest = match cluster.with_timeouts(None, Some(WATCH_TIMEOUT)).watch_records(&keys, self.digest).await {
+            // A slow monitor has too little time left after the delay. The next command shows whether any replies.
+            Err(error) if error.kind == ErrorKind::Retry => self.digest.wrapping_add(1),
+            digest => digest?,
+        };
+        // This also reports the agent's release. Monitors before release 5 do not know the command.
+        let state = match query(cluster, "mon watch", &[("kind", "agent"), ("id", host)]).await {
+            Err(error) if has_kind(&error, ErrorKind::Invalid) => query(cluster, "mon stat", &[]).await,
             state => state,
-        }
-    }
-
-    /// Whether the monitors are known to be as they were `before`.
-    fn is_unchanged(&self, before: &Self) -> bool {
-        self.sequence.is_some() && self == before
+        };
+        Ok(Self { digest, ..state? })
     }
 }
 
@@ -100,7 +102,7 @@ impl Drop for Disconnect<'_> {
     }
 }
 
-/// Keeps the agent connected, and wakes the duties after each change on the monitors. It never returns.
+/// Keeps the agent connected, and wakes the duties after each change that concerns this host. It never returns.
 pub(super) async fn follow_monitors(agent: &Agent) {
     let mut duty = agent.duty("follow the monitors", SYNC_INTERVAL);
     let mut last: Option<(AgentConnection, MonitorState)> = None;
@@ -123,7 +125,7 @@ pub(super) async fn follow_monitors(agent: &Agent) {
                 }
             };
             let state = before.fetch_next(&connection).await?;
-            if !state.is_unchanged(&before) {
+            if state != before {
                 agent.set_cluster(Some(connection.cluster.clone()));
                 agent.wake_duties();
             }
@@ -183,17 +185,4 @@ pub(super) async fn follow_pending_keys(agent: &Agent) {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_write_or_another_quorum_is_a_change_and_so_is_every_reply_of_an_earlier_release() {
-        let state = |reply: &str| serde_json::from_str::<MonitorState>(reply).unwrap();
-        let reply = r#"{"epoch":4,"leader":"a","quorum":[{"name":"a","rank":0}],"sequence":7}"#;
-        assert!(state(reply).is_unchanged(&state(reply)));
-        assert!(!state(&reply.replace(":7", ":8")).is_unchanged(&state(reply)));
-        assert!(!state(&reply.replace("}]", r#"},{"name":"b","rank":1}]"#)).is_unchanged(&state(reply)));
-        let earlier_release = state(&reply.replace(r#","sequence":7"#, ""));
-        assert!(!earlier_release.is_unchanged(&earlier_release));
-    }
-}
+mod tests;

@@ -68,18 +68,21 @@ pub(crate) fn devices(folder: &Folder, verdicts: &Verdicts) -> Vec<Device> {
     for osd in folder.osds() {
         let path = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), canonical);
         let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
-        let device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
+        let mut device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
             let file = path.clone();
             let size = move || fs::metadata(file).map_or(0, |file| file.len());
-            let size_bytes = in_directory(&folder.osd_directory(osd), size).unwrap_or(0);
-            Device { path, size_bytes, class: None, model: None, osd: None, in_use: None, smart: None }
+            let mut device = Device::default();
+            (device.path, device.size_bytes) = (path, in_directory(&folder.osd_directory(osd), size).unwrap_or(0));
+            device
         });
-        devices.push(Device { osd: Some(osd), in_use: Some(format!("osd.{osd}")), ..device });
+        (device.osd, device.in_use) = (Some(osd), Some(format!("osd.{osd}")));
+        devices.push(device);
     }
     let unused: Vec<Device> =
         disks(sysfs, &mounts).into_iter().filter(|disk| devices.iter().all(|used| used.path != disk.path)).collect();
-    let assessed = |device: Device| Device { smart: verdicts.get(&device.path).cloned(), ..device };
-    devices.into_iter().chain(unused).take(DEVICES_MAX).map(assessed).collect()
+    devices = devices.into_iter().chain(unused).take(DEVICES_MAX).collect();
+    devices.iter_mut().for_each(|device| device.smart = verdicts.get(&device.path).cloned());
+    devices
 }
 
 /// Whole disks with a medium. Virtual devices, such as loop and NBD devices, have no `device` link.
@@ -110,9 +113,11 @@ fn describe(entry: &Path, mounts: &str) -> Option<Device> {
         (children(".").any(|child| child.path().join("partition").exists()), "partitions"),
         (read("ro").is_some_and(|flag| flag == "1"), "read-only"),
     ];
-    let in_use = uses.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
-    let (class, model) = (class.map(str::to_owned), read("device/model"));
-    Some(Device { path, size_bytes, class, model, osd: None, in_use, smart: None })
+    let mut device = Device::default();
+    device.in_use = uses.into_iter().find_map(|(applies, reason)| applies.then(|| reason.to_owned()));
+    (device.path, device.size_bytes) = (path, size_bytes);
+    (device.class, device.model) = (class.map(str::to_owned), read("device/model"));
+    Some(device)
 }
 
 /// The block devices of an OSD: that of its data, and its DB device.
@@ -128,7 +133,7 @@ pub async fn read_smart_data(path: &Path) -> Result<BTreeMap<OsdId, Smart>> {
     for osd in folder.osds() {
         let mut verdicts = Vec::new();
         for disk in disks_of(&folder, osd) {
-            let unreadable = |error| Some(Smart { state: SmartState::Warning, cause: Some(format!("{error:#}")) });
+            let unreadable = |error| Some(Smart::new(SmartState::Warning, Some(format!("{error:#}"))));
             verdicts.extend(smart::read(&disk).await.unwrap_or_else(unreadable));
         }
         worst.extend(verdicts.into_iter().max_by_key(|smart| smart.state).map(|smart| (osd, smart)));

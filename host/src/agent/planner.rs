@@ -5,7 +5,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::Result;
-use client::Cluster;
+use client::{
+    Cluster,
+    records::{FLOATING_ADDRESS, HOST_ASSIGNMENT, PROTECTION_GOAL},
+};
 use protection::Goal;
 use replies::mon::QuorumStatus;
 use telemetry::clock::boot_clock_now;
@@ -23,12 +26,15 @@ use crate::{
         maintenance::finish_maintenance,
         placement::{Site, plan_roles},
         quorum::quorum_names,
-        records::{Assignment, Host, Record, list_hosts},
+        records::{Assignment, HOST_KINDS, Host, list_hosts},
         summary::publish_summary,
     },
     daemons::keys::monitor_config,
     directory::{folder::Folder, mode::HostRole, plan::service},
-    system::monitor_commands::{REPLY_TIMEOUT, command, connect, query},
+    system::{
+        monitor_commands::{REPLY_TIMEOUT, command, connect, query},
+        process::POLL_INTERVAL,
+    },
 };
 
 /// How long an agent may be silent before its host's roles move. It reports every minute.
@@ -63,9 +69,15 @@ impl Silences {
 /// Assigns the roles after each change, while a monitor of this host leads. It never returns.
 pub(super) async fn assign_roles_while_leading(agent: &Agent) {
     let mut duty = agent.duty("assign roles", SYNC_INTERVAL);
-    let (mut connection, mut silences) = (None, Silences::default());
+    let (mut connection, mut silences, mut seen) = (None, Silences::default(), None);
     loop {
-        duty.tick().await;
+        tokio::select! {
+            () = duty.tick() => {}
+            () = wait_for_any_host(connection.as_ref().zip(seen.take())) => {
+                duty.repeat_within(Duration::ZERO);
+                duty.tick().await;
+            }
+        }
         let once = async {
             let (known, folder) = (connection.take(), Folder::snapshot(agent.directory())?);
             let Some((monitor, _)) = folder.monitors().next() else { return Ok(None) };
@@ -78,6 +90,7 @@ pub(super) async fn assign_roles_while_leading(agent: &Agent) {
             };
             let leader = query::<QuorumStatus>(&cluster, "quorum_status", &[]).await?.quorum_leader_name;
             let leads = folder.all_monitors().any(|(name, _)| leader.as_deref() == Some(name));
+            seen = if leads { Some(watch_hosts(&cluster, 0).await?) } else { None };
             let patience = if leads { assign_roles(&cluster, &mut silences).await? } else { None };
             connection = Some(cluster);
             anyhow::Ok(patience)
@@ -86,6 +99,20 @@ pub(super) async fn assign_roles_while_leading(agent: &Agent) {
         if let Some(patience) = duty.finish(outcome).flatten() {
             duty.repeat_within(patience);
         }
+    }
+}
+
+async fn watch_hosts(cluster: &Cluster, seen: u64) -> client::Result<u64> {
+    let kinds = HOST_KINDS.iter().chain(&[FLOATING_ADDRESS, PROTECTION_GOAL]);
+    cluster.watch_records(&kinds.map(|kind| kind.pattern).collect::<Vec<_>>(), seen).await
+}
+
+/// Returns when the planner's inputs may differ from those of the digest. The agent itself watches only its own host.
+async fn wait_for_any_host(leading: Option<(&Cluster, u64)>) {
+    let Some((cluster, seen)) = leading else { return std::future::pending().await };
+    while watch_hosts(cluster, seen).await.is_ok_and(|digest| digest == seen) {
+        // A monitor without a leader replies at once.
+        platform::pause(POLL_INTERVAL).await;
     }
 }
 
@@ -115,12 +142,11 @@ async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Opti
             }
         }
         host.assignment = Assignment { roles };
+        let record = cluster.record(HOST_ASSIGNMENT.of(&host.name));
         // `ika join` waits for the record, also on a host that gets no role.
-        if host.assignment != stored
-            || (stored.roles.is_empty() && Assignment::load(cluster, &host.name).await?.is_none())
-        {
+        if host.assignment != stored || (stored.roles.is_empty() && !record.exists().await?) {
             tracing::info!(roles = ?host.assignment.roles, "assigning roles to host {}", host.name);
-            host.assignment.store(cluster, &host.name).await?;
+            record.set(&host.assignment).await?;
         }
     }
     finish_maintenance(cluster, &hosts).await?;

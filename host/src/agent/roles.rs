@@ -6,7 +6,11 @@
 use std::{collections::BTreeSet, net::SocketAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use client::{Cluster, Config, mds::FsMap};
+use client::{
+    Cluster, Config,
+    mds::FsMap,
+    records::{ALLOWED_ROLES, HOST_ASSIGNMENT, HOST_REQUEST, HOST_STATUS},
+};
 use platform::Repeating;
 use telemetry::clock::{boot_clock_now, wall_clock_milliseconds};
 use tokio::{net::TcpStream, sync::watch, time::timeout};
@@ -25,7 +29,7 @@ use crate::{
     cluster::{
         allowed_roles::AllowedRoles,
         quorum::quorum_is_in_map,
-        records::{Assignment, DaemonStatus, FailoverStatus, HostStatus, Record, Request, monitor_at, send_request},
+        records::{Assignment, DaemonStatus, FailoverStatus, HostStatus, Request, monitor_at, send_request},
     },
     daemons::{
         confinement::prepare_daemon, keys::enroll, launch::Launcher, stop::stop_selected, systemd::SYSTEM_DIRECTORY,
@@ -91,13 +95,17 @@ pub(super) async fn synchronize(
             // The first call starts the reports with which health names a host whose clock is wrong.
             let clock = cluster.clock().await?;
             let host = folder.host_name();
-            let request = Request::load(&cluster, host).await?.unwrap_or_default();
+            let request: Request = cluster.record(HOST_REQUEST.of(host)).get().await?.unwrap_or_default();
             if is_leaving_maintenance(&folder) {
                 if state != HostState::Maintenance {
                     std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
                 } else if request.state == HostState::Maintenance {
-                    let leave =
-                        |request: &mut Request| (request.state, request.unset_noout) = (HostState::Active, true);
+                    let leave = |request: &mut Request| {
+                        if request.state == HostState::Maintenance {
+                            (request.state, request.unset_noout) = (HostState::Active, true);
+                        }
+                        Ok(())
+                    };
                     send_request(&cluster, host, leave).await?;
                     return Ok(Some(Duration::ZERO));
                 }
@@ -109,13 +117,14 @@ pub(super) async fn synchronize(
             let applied = applying.finish(applied.await);
             let folder = Folder::snapshot(data)?;
             let now_ms = clock.now().now_ms();
-            let status = status(&folder, agent, request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
-            let reports_hourly = !status.failover.is_serving() && is_whole_cluster(&folder, &cluster);
-            let status = HostStatus { reports_hourly, ..status };
+            let mut status = status(&folder, agent, request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
+            status.reports_hourly = !status.failover.is_serving() && is_whole_cluster(&folder, &cluster);
             if reported.as_ref().is_none_or(|(last, due)| *last != status || boot_clock_now() >= *due) {
-                HostStatus { reported_ms: wall_clock_milliseconds(), ..status.clone() }.store(&cluster, host).await?;
+                let mut dated = status.clone();
+                dated.reported_ms = wall_clock_milliseconds();
+                cluster.record(HOST_STATUS.of(host)).set(&dated).await?;
                 let interval = if status.failover.is_serving() { SERVING_REPORT_INTERVAL } else { REPORT_INTERVAL };
-                let interval = if reports_hourly { Duration::from_hours(1) } else { interval };
+                let interval = if status.reports_hourly { Duration::from_hours(1) } else { interval };
                 reported = Some((status, boot_clock_now() + interval));
             }
             let due = applied.and(reported.as_ref()).map(|(_, due)| due.since(boot_clock_now()));
@@ -150,7 +159,7 @@ async fn apply(seen: &Folder, program: &Path, cluster: &Cluster, request: &Reque
         process.is_some_and(|process| request.restart.get(name) == Some(&process.pid) && process.is_outdated(program))
     };
     stop_selected(seen, is_requested).await?;
-    if let Some(Assignment { mut roles }) = Assignment::load(cluster, host).await? {
+    if let Some(Assignment { mut roles }) = cluster.record(HOST_ASSIGNMENT.of(host)).get().await? {
         roles.remove(&HostRole::Mon);
         apply_services(seen, cluster, &before.services, roles).await?;
     }
@@ -215,7 +224,8 @@ async fn fetch_keys(folder: &Folder, cluster: &Cluster, roles: &BTreeSet<HostRol
 /// missed the time in which the host lacked a role.
 async fn replace_revoked_keys(data: &Path, cluster: &Cluster, handled: &mut u64) -> Result<()> {
     let folder = Folder::snapshot(data)?;
-    let Some(allowed) = AllowedRoles::load(cluster, folder.host_name()).await? else { return Ok(()) };
+    let allowed: Option<AllowedRoles> = cluster.record(ALLOWED_ROLES.of(folder.host_name())).get().await?;
+    let Some(allowed) = allowed else { return Ok(()) };
     if allowed.revocations != *handled {
         fetch_keys(&folder, cluster, &(&managed(&folder)?.services & &allowed.roles)).await?;
         *handled = allowed.revocations;
@@ -278,28 +288,24 @@ fn status(
     let managed = managed(folder)?;
     let daemon_status = |daemon: Daemon| {
         let process = RunningProcess::find(&folder.run_path(&daemon.name))?;
-        let outdated = process.is_some_and(|process| process.is_outdated(agent.program()));
-        Ok((daemon.name, DaemonStatus { pid: process.map(|process| process.pid), outdated }))
+        let mut status = DaemonStatus::default();
+        status.outdated = process.is_some_and(|process| process.is_outdated(agent.program()));
+        status.pid = process.map(|process| process.pid);
+        Ok((daemon.name, status))
     };
     let daemons = daemons(folder).into_iter().filter(|daemon| daemon.role != Role::Agent);
-    Ok(HostStatus {
-        address: SocketAddr::new(folder.topology().listen, managed.monitor_port),
-        monitor: folder.monitors().next().map(|(name, _)| name.to_owned()),
-        roles: managed.roles,
-        has_cluster_key: folder.config().key.is_some(),
-        state: managed.state,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        reported_ms: 0,
-        reports_hourly: false,
-        request,
-        daemons: daemons.map(daemon_status).collect::<Result<_>>()?,
-        devices: inventory::devices(folder, verdicts),
-        failover: failover.clone(),
-        disks: disk_uses(folder),
-        backups_behind: backups_behind(folder).iter().map(|directory| directory.display().to_string()).collect(),
-        certificate_problems: certificate_problems(folder, agent.certificate_loader(), now_ms),
-        memory_bytes: Some(HostMemory::of_process().bytes()),
-    })
+    let mut status = HostStatus::new(SocketAddr::new(folder.topology().listen, managed.monitor_port));
+    status.monitor = folder.monitors().next().map(|(name, _)| name.to_owned());
+    (status.roles, status.state, status.request) = (managed.roles, managed.state, request);
+    status.has_cluster_key = folder.config().key.is_some();
+    status.version = env!("CARGO_PKG_VERSION").into();
+    status.daemons = daemons.map(daemon_status).collect::<Result<_>>()?;
+    (status.devices, status.disks) = (inventory::devices(folder, verdicts), disk_uses(folder));
+    status.failover = failover.clone();
+    status.backups_behind = backups_behind(folder).iter().map(|directory| directory.display().to_string()).collect();
+    status.certificate_problems = certificate_problems(folder, agent.certificate_loader(), now_ms);
+    status.memory_bytes = Some(HostMemory::of_process().bytes());
+    Ok(status)
 }
 
 /// The monitor addresses to store in `ika.toml`: those of the map, unless they would cut this host off. Right after a

@@ -7,7 +7,6 @@ use client::{Cluster, Error};
 use serde::{Deserialize, Serialize};
 use types::Release;
 
-use super::records::Record;
 use crate::{
     directory::mode::HostRole,
     system::monitor_commands::{command, query},
@@ -21,10 +20,6 @@ pub(crate) struct AllowedRoles {
     pub monitors: BTreeSet<String>,
     /// How often the monitors have revoked keys of the host.
     pub revocations: u64,
-}
-
-impl Record for AllowedRoles {
-    const NAME: &'static str = "allowed-roles";
 }
 
 impl AllowedRoles {

@@ -1,12 +1,13 @@
 //! Serializes requests that stop daemons, so that two commands never both rely on the other host's daemons.
 //!
 //! A command writes a claim below `host-planner/claim/` and then lists the claims. It continues only if its claim is the
-//! only one. The monitors' store is linearizable, so of two overlapping commands at least one sees the other.
+//! only one. The monitors' store is linearizable, so of two overlapping commands at least one sees the other. Older
+//! programs take part in this protocol, so a swap cannot replace it.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use anyhow::{Context, Result};
-use client::Cluster;
+use client::{Cluster, records::DISRUPTION_CLAIM};
 use platform::random_bytes;
 use telemetry::clock::boot_clock_now;
 use types::{Time, Uuid};
@@ -14,11 +15,10 @@ use types::{Time, Uuid};
 use super::{
     maintenance::wait_until,
     quorum::quorum_names,
-    records::{Host, list_hosts, list_keys},
+    records::{Host, list_hosts},
 };
-use crate::{daemons::launch::Progress, directory::mode::HostState, system::monitor_commands::command};
+use crate::{daemons::launch::Progress, directory::mode::HostState};
 
-const CLAIM_PREFIX: &str = "host-planner/claim/";
 /// How long a command may use its claim.
 const HOLD_MAX: Duration = Duration::from_secs(20);
 /// When another command removes a claim, counted on that command's clock.
@@ -42,7 +42,7 @@ pub(crate) async fn request_stop<T>(
         if let Some(cause) = any_obstacle().await? {
             return Ok(Some(cause));
         }
-        let claim = format!("{CLAIM_PREFIX}{}", Uuid::from_random(random_bytes()?));
+        let claim = Uuid::from_random(random_bytes()?).to_string();
         let claimed = async {
             if !acquire(cluster, &claim, host, &mut first_seen).await? {
                 return Ok(Some("another command is about to stop daemons".to_owned()));
@@ -54,8 +54,8 @@ pub(crate) async fn request_stop<T>(
             Ok(cause)
         };
         let outcome = tokio::time::timeout(HOLD_MAX, claimed).await;
-        if let Err(error) = command(cluster, "config-key rm", &[("key", &claim)]).await {
-            tracing::warn!("cannot remove {claim}, which delays the next command: {error:#}");
+        if let Err(error) = cluster.record(DISRUPTION_CLAIM.of(&claim)).remove().await {
+            tracing::warn!("cannot remove the claim {claim}, which delays the next command: {error}");
         }
         outcome.unwrap_or_else(|_| Ok(Some("the monitors did not reply in time".to_owned())))
     };
@@ -65,16 +65,16 @@ pub(crate) async fn request_stop<T>(
 
 /// Writes the claim, and returns whether it is the only one. The lowest claim waits for the others to be withdrawn.
 async fn acquire(cluster: &Cluster, claim: &str, host: &str, first_seen: &mut BTreeMap<String, Time>) -> Result<bool> {
-    cluster.set_key_value(claim, host.to_owned()).await?;
+    cluster.record(DISRUPTION_CLAIM.of(claim)).set_text(host.to_owned()).await?;
     let mut poll = tokio::time::interval(Duration::from_millis(100));
     for _ in 0..10 {
         poll.tick().await;
-        let mut others = list_keys(cluster).await?;
-        others.retain(|key| key.starts_with(CLAIM_PREFIX) && key != claim);
+        let mut others = cluster.record_names(DISRUPTION_CLAIM).await?;
+        others.retain(|key| key != claim);
         for other in &others {
             let now = boot_clock_now();
             if now.since(*first_seen.entry(other.clone()).or_insert(now)) > ABANDONED_AFTER {
-                command(cluster, "config-key rm", &[("key", other)]).await?;
+                cluster.record(DISRUPTION_CLAIM.of(other)).remove().await?;
             }
         }
         if others.is_empty() || others.iter().any(|other| other.as_str() < claim) {

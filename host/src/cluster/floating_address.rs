@@ -2,26 +2,22 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use anyhow::{Context, Result, bail};
-use client::{Cluster, Error};
+use anyhow::{Result, bail};
+use client::{Cluster, Error, records::FLOATING_ADDRESS};
 use types::Release;
 
 use super::records::list_hosts;
 use crate::{
     daemons::keepalived::{LocalUse, local_use},
     directory::mode::FloatingAddress,
-    system::monitor_commands::command,
 };
 
-/// Every host may read the keys below `hosts/`.
-const KEY: &str = "hosts/floating-address";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const DISCARD_PORT: u16 = 9;
 
 /// The cluster's floating address, if it has one.
 pub async fn floating_address(cluster: &Cluster) -> Result<Option<FloatingAddress>> {
-    let text = cluster.key_value(KEY).await.with_context(|| format!("get {KEY}"))?;
-    text.map(|text| serde_json::from_str(&text)).transpose().with_context(|| format!("invalid config-key {KEY}"))
+    Ok(cluster.record(FLOATING_ADDRESS).get().await?)
 }
 
 /// Sets the floating address. The router id defaults to the last byte of the address.
@@ -53,7 +49,7 @@ pub async fn set_floating_address(
         check_new_address(address, current).await?;
     }
     let floating = FloatingAddress { address, router_id: router_id.unwrap_or(last_byte).max(1) };
-    cluster.set_key_value(KEY, serde_json::to_string(&floating)?).await.with_context(|| format!("set {KEY}"))?;
+    cluster.record(FLOATING_ADDRESS).set(&floating).await?;
     Ok(floating)
 }
 
@@ -78,7 +74,7 @@ async fn is_in_use(address: IpAddr) -> bool {
 
 /// Makes the hosts give up the floating address.
 pub async fn remove_floating_address(cluster: &Cluster) -> Result<()> {
-    command(cluster, "config-key rm", &[("key", KEY)]).await.map(drop)
+    Ok(cluster.record(FLOATING_ADDRESS).remove().await?)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use client::{Cluster, ErrorKind};
 use replies::osd::StopReport;
 use types::OsdId;
 
-use super::records::{Host, send_request};
+use super::records::{Host, Request, send_request};
 use crate::{
     daemons::launch::Progress,
     system::monitor_commands::{command, is_transient},
@@ -80,7 +80,11 @@ pub(crate) async fn set_noout(cluster: &Cluster, host: &Host, prefix: &str) -> R
 pub(crate) async fn finish_maintenance(cluster: &Cluster, hosts: &[Host]) -> Result<()> {
     for host in hosts.iter().filter(|host| host.request.unset_noout) {
         set_noout(cluster, host, "osd unset-group").await?;
-        send_request(cluster, &host.name, |request| request.unset_noout = false).await?;
+        let finish = |request: &mut Request| {
+            request.unset_noout = false;
+            Ok(())
+        };
+        send_request(cluster, &host.name, finish).await?;
     }
     Ok(())
 }

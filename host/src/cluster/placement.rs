@@ -117,7 +117,7 @@ fn wanted(role: HostRole, eligible_hosts: usize) -> usize {
         (HostRole::Mon, 3..5) | (HostRole::S3, _) => 3,
         (HostRole::Mon, _) => 5,
         (HostRole::Mgr | HostRole::Mds, _) => 2,
-        (HostRole::Nbd | HostRole::Nfs, _) => 0,
+        _ => 0,
     }
 }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use client::{Cluster, Error, ErrorKind};
-use protection::{FULL_SIZE, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size, reduced_size};
+use protection::{FULL_SIZE, Growth, SIZE_OPTION, configured_size, reduced_size};
 use replies::osd::StopReport;
 use telemetry::clock::boot_clock_now;
 use types::{OsdId, PgId, PoolId, Release};
@@ -31,7 +31,7 @@ pub(crate) async fn fit_new_cluster(folder: &mut Folder, admin: &Cluster, osds: 
         return Ok(());
     }
     match folder.managed() {
-        Some(_) => admin.set_key_value(REDUCED_SIZE_KEY, osds.to_string()).await?,
+        Some(_) => admin.record(client::records::REDUCED_POOL_SIZE).set(&osds).await?,
         None => folder.set_reduced_pool_size(Some(osds))?,
     }
     command(admin, "config set", &[("who", "global"), ("name", SIZE_OPTION), ("value", &osds.to_string())])

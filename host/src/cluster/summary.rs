@@ -2,9 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use anyhow::{Context, Result};
-use client::{Cluster, mds::FsMap};
-use protection::records::hosts::SUMMARY_KEY;
+use anyhow::Result;
+use client::{Cluster, mds::FsMap, records::HOSTS_SUMMARY};
 use serde::{Deserialize, Serialize};
 
 use super::{floating_address::floating_address, placement::unplaced_roles, records::Host};
@@ -66,10 +65,7 @@ impl Summary {
 
     /// The last published summary.
     pub async fn load(cluster: &Cluster) -> Result<Self> {
-        let text = cluster.key_value(SUMMARY_KEY).await.with_context(|| format!("get {SUMMARY_KEY}"))?;
-        let parse =
-            |text: String| serde_json::from_str(&text).with_context(|| format!("invalid config-key {SUMMARY_KEY}"));
-        text.map_or_else(|| Ok(Self::default()), parse)
+        Ok(cluster.record(HOSTS_SUMMARY).get().await?.unwrap_or_default())
     }
 }
 
@@ -112,10 +108,8 @@ fn address_problems(hosts: &[Host], holders: &[&Host], nfs_host: Option<&Host>) 
 pub(crate) async fn publish_summary(cluster: &Cluster, hosts: &[Host], silences: &[Duration]) -> Result<()> {
     let has_volumes = FsMap::of(cluster.map().map()).is_ok_and(|file_systems| !file_systems.volumes.is_empty());
     let summary = Summary::of(hosts, silences, floating_address(cluster).await?, has_volumes);
-    let (text, stored) = (serde_json::to_string(&summary)?, cluster.key_value(SUMMARY_KEY).await?);
-    if stored.map_or(summary != Summary::default(), |stored| stored != text) {
-        cluster.set_key_value(SUMMARY_KEY, text).await.with_context(|| format!("set {SUMMARY_KEY}"))?;
-    }
+    let (text, is_empty) = (serde_json::to_string(&summary)?, summary == Summary::default());
+    cluster.record(HOSTS_SUMMARY).update_text(|old| Ok((old.is_some() || !is_empty).then(|| text.clone()))).await?;
     Ok(())
 }
 

@@ -3,20 +3,19 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::{Result, bail};
-use client::{Cluster, Error, ErrorKind};
-use protection::records::{LoweredWeights, SHRUNK_KEY};
+use client::{Cluster, Error, ErrorKind, records::SHRUNKEN_OSDS};
+use protection::records::LoweredWeights;
 use replies::osd::{DestroyReport, OsdDf};
 use types::{OsdId, Release};
 
 use crate::{
     agent::client_daemons::revoke_keys,
     cluster::{
-        allowed_roles::AllowedRoles,
         disruption::request_stop,
         drain::{Drain, check_capacity, check_placement_without},
         maintenance::{Obstacle, obstacle_to_stopping, set_noout, wait_until},
         quorum::quorum_is_in_map,
-        records::{Assignment, Host, HostStatus, Record, Request, load_host, send_request},
+        records::{HOST_KINDS, Host, Request, load_host, send_request},
         shrinking,
     },
     daemons::{
@@ -27,18 +26,21 @@ use crate::{
     system::monitor_commands::{command, query},
 };
 
-fn check_state(host: &Host, allowed: &[HostState]) -> Result<()> {
-    if !allowed.contains(&host.request.state) {
-        bail!(Error::exists(format!(
-            "host {} is in the state {}: expected {}",
-            host.name, host.request.state, allowed[0]
-        )));
+fn check_state(name: &str, Request { state, .. }: &Request, allowed: &[HostState]) -> client::Result<()> {
+    if !allowed.contains(state) {
+        return Err(Error::exists(format!("host {name} is in the state {state}: expected {}", allowed[0])));
     }
     Ok(())
 }
 
-async fn set_state(cluster: &Cluster, name: &str, state: HostState) -> Result<u64> {
-    send_request(cluster, name, |request| (request.state, request.unset_noout) = (state, false)).await
+/// Moves a host from the first state to the second. Another command may have changed the state since it was read.
+async fn set_state(cluster: &Cluster, name: &str, states: [HostState; 2]) -> Result<u64> {
+    let change = |request: &mut Request| {
+        check_state(name, request, &states)?;
+        (request.state, request.unset_noout) = (states[1], false);
+        Ok(())
+    };
+    send_request(cluster, name, change).await
 }
 
 /// Waits until the agent has applied request `number`, and all its daemons run or all are stopped.
@@ -58,7 +60,7 @@ async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progr
 /// Stops a host's daemons, unless that would make data or the quorum unavailable. Its OSDs are not marked out.
 pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
     let host = load_host(cluster, name).await?;
-    check_state(&host, &[HostState::Active, HostState::Maintenance])?;
+    check_state(name, &host.request, &[HostState::Active, HostState::Maintenance])?;
     let obstacle = async || {
         if host.request.state == HostState::Maintenance {
             return Ok(None);
@@ -71,7 +73,7 @@ pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>)
     };
     let send = async || {
         set_noout(cluster, &host, "osd set-group").await?;
-        set_state(cluster, name, HostState::Maintenance).await
+        set_state(cluster, name, [HostState::Active, HostState::Maintenance]).await
     };
     let number = request_stop(cluster, name, obstacle, send, say).await?;
     wait_for_daemons(cluster, name, number, say).await
@@ -80,8 +82,7 @@ pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>)
 /// Starts a host's daemons again.
 pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
     let host = load_host(cluster, name).await?;
-    check_state(&host, &[HostState::Maintenance, HostState::Active])?;
-    let number = set_state(cluster, name, HostState::Active).await?;
+    let number = set_state(cluster, name, [HostState::Maintenance, HostState::Active]).await?;
     // First, so that an OSD whose disk did not return is marked out in the usual way.
     set_noout(cluster, &host, "osd unset-group").await?;
     wait_for_daemons(cluster, name, number, say).await
@@ -90,7 +91,7 @@ pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) 
 /// Moves a host's data and roles to other hosts. The host may be down.
 pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
     let (host, map) = (load_host(cluster, name).await?, cluster.refresh_map().await?);
-    check_state(&host, &[HostState::Active, HostState::Draining])?;
+    check_state(name, &host.request, &[HostState::Active, HostState::Draining])?;
     let (osds, subject) = (host.osds(cluster), format!("host {name}"));
     let mut shrink = None;
     if !osds.is_empty() {
@@ -117,11 +118,13 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         weight.filter(|weight| lowered.get(osd) != Some(&weight.0)).map_or(1.0, |weight| weight.as_fraction())
     };
     send_request(cluster, name, |request| {
+        check_state(name, request, &[HostState::Active, HostState::Draining])?;
         request.state = HostState::Draining;
         for osd in &osds {
             let Some(row) = usage.nodes.iter().find(|row| row.id == osd.0) else { continue };
             request.record_before_drain(*osd, row.crush_weight.get(), reweight(osd), is_marked_out(osd));
         }
+        Ok(())
     })
     .await?;
     say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
@@ -142,12 +145,14 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
 }
 
 async fn weights_lowered_by_monitors(cluster: &Cluster) -> Result<LoweredWeights> {
-    let Some(text) = cluster.key_value(SHRUNK_KEY).await? else { return Ok(LoweredWeights::new()) };
-    // A damaged record must not block a drain.
-    Ok(serde_json::from_str(&text).unwrap_or_else(|error| {
-        tracing::warn!("cannot read `{SHRUNK_KEY}`, so an undrain restores the present weights: {error}");
-        LoweredWeights::new()
-    }))
+    match cluster.record(SHRUNKEN_OSDS).get().await {
+        // A damaged record must not block a drain.
+        Err(error) if error.kind == ErrorKind::Damaged => {
+            tracing::warn!("an undrain restores the present weights: {error}")
+        }
+        lowered => return Ok(lowered?.unwrap_or_default()),
+    }
+    Ok(LoweredWeights::new())
 }
 
 /// [`drain_host`], and then [`remove_host`].
@@ -160,7 +165,7 @@ pub async fn drain_and_remove_host(cluster: &Cluster, name: &str, say: Progress<
 
 async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<String>> {
     let host = load_host(cluster, name).await?;
-    check_state(&host, &[HostState::Draining, HostState::Removed])?;
+    check_state(name, &host.request, &[HostState::Draining, HostState::Removed])?;
     cluster.refresh_map().await?;
     if !host.monitors(cluster).is_empty() || host.assignment.roles.contains(&HostRole::Mgr) {
         return Ok(Some(format!("no other host has replaced the monitor or the manager of host {name}")));
@@ -182,7 +187,7 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
 /// marked out before the drain stays out.
 pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
     let host = load_host(cluster, name).await?;
-    check_state(&host, &[HostState::Draining])?;
+    check_state(name, &host.request, &[HostState::Draining])?;
     for osd in host.osds(cluster) {
         let item = format!("osd.{osd}");
         let Some(weight) = host.request.weights.get(&item) else { continue };
@@ -193,9 +198,8 @@ pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
         }
         command(cluster, "osd crush reweight", &[("name", &item), ("weight", weight)]).await?;
     }
-    send_request(cluster, name, |request| *request = Request { number: request.number, ..Request::default() })
-        .await
-        .map(drop)
+    let reset = |request: &mut Request| check_state(name, &std::mem::take(request), &[HostState::Draining]);
+    send_request(cluster, name, reset).await.map(drop)
 }
 
 /// Removes a drained host: purges its OSDs and revokes its keys. Its disks are left as they are.
@@ -206,7 +210,7 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
         bail!(Error::exists(format!("host {name} is not drained; run `ika host drain {name}` first, or add --drain")));
     }
     wait_until(say, async || obstacle_to_removal(cluster, name).await).await?;
-    let number = send_request(cluster, name, |request| request.state = HostState::Removed).await?;
+    let number = set_state(cluster, name, [HostState::Draining, HostState::Removed]).await?;
     let is_stopped = async || {
         let map = cluster.refresh_map().await?;
         Ok(host.osds(cluster).into_iter().find(|osd| map.is_up(*osd)).map(|osd| format!("osd.{osd} is still up")))
@@ -236,8 +240,8 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
         Err(error) if error.kind == ErrorKind::NotFound => {}
         reply => drop(reply?),
     }
-    for key in [HostStatus::key(name), Assignment::key(name), Request::key(name), AllowedRoles::key(name)] {
-        command(cluster, "config-key rm", &[("key", &key)]).await?;
+    for key in HOST_KINDS.map(|kind| kind.of(name)) {
+        cluster.record(key).remove().await?;
     }
     Ok(host.status.has_cluster_key)
 }

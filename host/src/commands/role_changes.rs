@@ -12,7 +12,6 @@ use crate::{
     cluster::{
         allowed_roles::{AllowedRoles, check_token, send_roles},
         maintenance::wait_until,
-        records::Record,
     },
     daemons::{
         keys::{connect_as_host, has_host_key},
@@ -43,7 +42,8 @@ async fn load(folder: &Folder) -> Result<Option<(Cluster, BTreeSet<HostRole>)>> 
     if !cluster.map().daemons_support(Release::SEVENTH) {
         return Ok(None);
     }
-    let record = AllowedRoles::load(&cluster, folder.host_name()).await?;
+    let record: Option<AllowedRoles> =
+        cluster.record(client::records::ALLOWED_ROLES.of(folder.host_name())).get().await?;
     Ok(Some((cluster, record.map_or_else(|| AllowedRoles::unlimited(false), |record| record.roles))))
 }
 

@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, ClusterKey, Config, ErrorKind, PublishedMap};
+use client::{
+    Cluster, ClusterKey, Config, ErrorKind, PublishedMap,
+    records::{HOST_ASSIGNMENT, HOST_REQUEST, HOST_STATUS, MANAGED_CLUSTER},
+};
 use platform::random_bytes;
 use telemetry::clock::boot_clock_now;
 use types::{ClusterId, Uuid};
@@ -18,7 +21,7 @@ use crate::{
     agent::cluster_key,
     cluster::{
         allowed_roles::check_token,
-        records::{Assignment, CLUSTER_KEY, HostStatus, Record, Request, monitor_at},
+        records::{Assignment, HostStatus, Request, monitor_at},
     },
     daemons::{
         keys::{connect_as_host, enroll_host, has_host_key},
@@ -121,12 +124,10 @@ pub async fn is_managed_join(options: &JoinOptions) -> Result<bool> {
         return is_managed(&options.data);
     }
     let cluster = connect_with_token(options).await?;
-    let arguments = [("key".to_owned(), CLUSTER_KEY.to_owned())].into();
-    match cluster.command("config-key exists", arguments, Vec::new()).await {
-        Ok(_) => Ok(true),
+    match cluster.record(MANAGED_CLUSTER).exists().await {
         // Monitors of earlier releases refuse the command to a token.
-        Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => Ok(false),
-        Err(error) => Err(error).context("ask the monitors how the cluster is managed"),
+        Err(error) if error.kind == ErrorKind::Denied => Ok(false),
+        exists => exists.context("ask the monitors how the cluster is managed"),
     }
 }
 
@@ -255,7 +256,7 @@ async fn open_existing(
     match before.state {
         HostState::Removed => bail!("host {host} has been removed; move {} aside to join again", seen.path().display()),
         HostState::Maintenance => bail!("host {host} is in maintenance; run `ika host maintenance exit {host}`"),
-        HostState::Active | HostState::Draining => {}
+        _ => {}
     }
     if let Some(listen) = options.listen.filter(|listen| *listen != seen.topology().listen) {
         bail!(
@@ -418,7 +419,8 @@ async fn start_host(
 async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
     let (cluster, host) = (connect_as_host(folder, READY_TIMEOUT).await?, folder.host_name());
     // The host was reinstalled during its maintenance.
-    if Request::load(&cluster, host).await?.is_some_and(|request| request.state == HostState::Maintenance) {
+    let request: Option<Request> = cluster.record(HOST_REQUEST.of(host)).get().await?;
+    if request.is_some_and(|request| request.state == HostState::Maintenance) {
         launcher.say(&format!("the agent stops the daemons until `ika host maintenance exit {host}`"));
         return Ok(());
     }
@@ -430,7 +432,8 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
     let (deadline, mut poll) = (boot_clock_now() + READY_TIMEOUT, tokio::time::interval(Duration::from_millis(200)));
     loop {
         poll.tick().await;
-        let (assignment, status) = (Assignment::load(&cluster, host).await?, HostStatus::load(&cluster, host).await?);
+        let assignment: Option<Assignment> = cluster.record(HOST_ASSIGNMENT.of(host)).get().await?;
+        let status: Option<HostStatus> = cluster.record(HOST_STATUS.of(host)).get().await?;
         let running = running_daemons(folder.path());
         let runs = |role: &HostRole| match service(*role, host) {
             Some(daemon) => running.contains_key(&daemon.name),

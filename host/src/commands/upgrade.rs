@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, path::Path};
 
 use anyhow::{Context, Result, bail};
-use client::{Cluster, Error};
+use client::{Cluster, Error, records::UPGRADE_PAUSED};
 use serde::Serialize;
 use types::{Epoch, OsdId};
 
@@ -15,7 +15,7 @@ use crate::{
         disruption::request_stop,
         maintenance::{Obstacle, obstacle_to_stopping, wait_until},
         quorum::quorum_names,
-        records::{Host, list_hosts, load_host, send_request},
+        records::{Host, Request, list_hosts, load_host, send_request},
     },
     daemons::{
         launch::{Launcher, Progress, READY_TIMEOUT},
@@ -27,11 +27,8 @@ use crate::{
         plan::{Daemon, Role, daemons, host_of},
     },
     startup::sequence::start_agent,
-    system::{monitor_commands::command, process::RunningProcess},
+    system::process::RunningProcess,
 };
-
-/// Exists while upgrades are paused.
-const PAUSED_KEY: &str = "host-planner/upgrade_paused";
 
 /// Daemons of one kind on one host, which restart together.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,20 +78,25 @@ pub struct UpgradeStatus {
 /// The remaining steps on the managed hosts.
 pub async fn upgrade_status(cluster: &Cluster) -> Result<UpgradeStatus> {
     let steps = steps_of(&list_hosts(cluster).await?).iter().map(Step::describe).collect();
-    Ok(UpgradeStatus { paused: cluster.key_value(PAUSED_KEY).await?.is_some(), steps })
+    Ok(UpgradeStatus { paused: cluster.record(UPGRADE_PAUSED).exists().await?, steps })
 }
 
 /// Makes running and later upgrades wait before their next step, or lets them continue.
 pub async fn set_upgrade_paused(cluster: &Cluster, paused: bool) -> Result<()> {
-    if paused {
-        return Ok(cluster.set_key_value(PAUSED_KEY, "true".to_owned()).await?);
-    }
-    command(cluster, "config-key rm", &[("key", PAUSED_KEY)]).await.map(drop)
+    Ok(cluster.record(UPGRADE_PAUSED).publish(paused.then(|| "true".to_owned())).await?)
+}
+
+async fn request_restart(cluster: &Cluster, host: &str, daemons: &BTreeMap<String, i32>) -> Result<u64> {
+    let change = |request: &mut Request| {
+        request.restart.clone_from(daemons);
+        Ok(())
+    };
+    send_request(cluster, host, change).await
 }
 
 /// Why the step must wait. With `accept_downtime`, a step that makes data or the quorum unavailable goes ahead.
 async fn obstacle_to_step(cluster: &Cluster, step: &Step, accept_downtime: bool) -> Result<Option<String>> {
-    if cluster.key_value(PAUSED_KEY).await?.is_some() {
+    if cluster.record(UPGRADE_PAUSED).exists().await? {
         return Ok(Some("the upgrade is paused; `ika upgrade resume` continues it".to_owned()));
     }
     if accept_downtime {
@@ -131,7 +133,7 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
     }
     // A current report from each host shows what is installed there.
     for host in hosts.iter().filter(|host| host.request.state == HostState::Active) {
-        let number = send_request(cluster, &host.name, |request| request.restart.clear()).await?;
+        let number = request_restart(cluster, &host.name, &BTreeMap::new()).await?;
         let obstacle = async || {
             let status = load_host(cluster, &host.name).await?.status;
             if status.request < number {
@@ -149,7 +151,7 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
         let obstacle = async || obstacle_to_step(cluster, &step, accept_downtime).await;
         let send = async || {
             let before = cluster.refresh_map().await?.epoch;
-            send_request(cluster, &step.host, |request| request.restart.clone_from(&step.daemons)).await.map(|_| before)
+            request_restart(cluster, &step.host, &step.daemons).await.map(|_| before)
         };
         let before = request_stop(cluster, &step.host, obstacle, send, say).await?;
         say(&format!("restarting {}", step.describe()));

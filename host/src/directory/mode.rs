@@ -4,14 +4,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     net::IpAddr,
     path::PathBuf,
-    str::FromStr,
 };
 
 use anyhow::{Result, bail};
-use client::Error;
+pub use client::records::hosts::{HostRole, HostState};
 use serde::{Deserialize, Serialize};
 use types::{OsdId, Uuid};
 
@@ -165,98 +163,6 @@ impl TryFrom<StoredMode> for Mode {
             (Some(host), None) => Ok(Self::Joined { host, keys }),
             (Some(host), Some(settings)) => Ok(Self::Managed { host, settings, further }),
         }
-    }
-}
-
-/// A daemon, other than an OSD, that a host may run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum HostRole {
-    /// A monitor.
-    Mon,
-    /// A manager with the dashboard.
-    Mgr,
-    /// An S3 gateway.
-    S3,
-    /// A metadata server.
-    Mds,
-    /// An NBD server. Only `--role` assigns it.
-    Nbd,
-    /// An NFS server, active or a standby. Only `--role` assigns it.
-    Nfs,
-}
-
-impl HostRole {
-    pub(crate) const ALL: [Self; 6] = [Self::Mon, Self::Mgr, Self::S3, Self::Mds, Self::Nbd, Self::Nfs];
-
-    /// A set of roles as `--role` takes it.
-    pub fn list(roles: &BTreeSet<Self>) -> String {
-        if roles.is_empty() {
-            "osd".to_owned()
-        } else {
-            roles.iter().map(Self::to_string).collect::<Vec<_>>().join(",")
-        }
-    }
-
-    /// Whether only `--role` assigns the role. The planner creates the key of such a daemon.
-    pub(crate) fn is_explicit(self) -> bool {
-        matches!(self, Self::Nbd | Self::Nfs)
-    }
-}
-
-impl fmt::Display for HostRole {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Mon => "mon",
-            Self::Mgr => "mgr",
-            Self::S3 => "s3",
-            Self::Mds => "mds",
-            Self::Nbd => "nbd",
-            Self::Nfs => "nfs",
-        })
-    }
-}
-
-impl FromStr for HostRole {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        let role = Self::ALL.into_iter().find(|role| role.to_string() == text);
-        role.ok_or_else(|| Error::invalid(format!("invalid role `{text}`: expected mon, mgr, s3, mds, nbd or nfs")))
-    }
-}
-
-/// The state that the operator has requested for a host.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum HostState {
-    /// The host runs its daemons.
-    #[default]
-    Active,
-    /// The daemons are stopped, and the host keeps its roles and data.
-    Maintenance,
-    /// Roles and data move to other hosts.
-    Draining,
-    /// The daemons are stopped for good.
-    Removed,
-}
-
-impl HostState {
-    pub(crate) fn runs_daemons(self) -> bool {
-        matches!(self, Self::Active | Self::Draining)
-    }
-}
-
-impl fmt::Display for HostState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Active => "active",
-            Self::Maintenance => "maintenance",
-            Self::Draining => "draining",
-            Self::Removed => "removed",
-        })
     }
 }
 

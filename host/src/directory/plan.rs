@@ -130,12 +130,12 @@ pub(crate) fn unlisted_agent(folder: &Folder) -> Option<Daemon> {
 /// The daemon that a managed host runs for a role other than the monitor's.
 pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
     let role = match role {
-        HostRole::Mon => return None,
         HostRole::Mgr => Role::Mgr,
         HostRole::S3 => Role::S3,
         HostRole::Mds => Role::Mds,
         HostRole::Nbd => Role::Nbd,
         HostRole::Nfs => Role::Nfs,
+        _ => return None,
     };
     Some(Daemon::new(role, host))
 }

@@ -11,10 +11,7 @@ use telemetry::{admin::ask, clock::boot_clock_now};
 
 use super::monitors::{create_monitor, start_members};
 use crate::{
-    cluster::{
-        records::{CLUSTER_KEY, FORMAT_VERSION},
-        redundancy::fit_new_cluster,
-    },
+    cluster::{records::FORMAT_VERSION, redundancy::fit_new_cluster},
     daemons::{
         keys::{enroll_host, has_key, issue_key},
         launch::{Launcher, READY_TIMEOUT},
@@ -61,7 +58,7 @@ pub(super) async fn bootstrap(folder: &mut Folder, launcher: &mut Launcher<'_>, 
     fit_new_cluster(folder, &admin, osds).await?;
     provide_dashboard_password(folder, &admin).await?;
     if folder.managed().is_some() {
-        admin.set_key_value(CLUSTER_KEY, FORMAT_VERSION.to_owned()).await?;
+        admin.record(client::records::MANAGED_CLUSTER).set_text(FORMAT_VERSION).await?;
         enroll_host(folder, &admin).await?;
     }
     folder.set_founded().map(|()| admin)

@@ -1,9 +1,9 @@
 //! Reads the SMART data of the disks that OSDs use, with `smartctl` of smartmontools 7 or later.
 
-use std::{fmt, path::Path, process::Stdio, time::Duration};
+use std::{path::Path, process::Stdio, time::Duration};
 
 use anyhow::{Context, Result};
-use serde::{Deserialize, Serialize};
+pub use client::records::hosts::{Smart, SmartState};
 use serde_json::Value;
 
 use super::tools::path_of;
@@ -39,47 +39,6 @@ const COUNTS_UP: u64 = 230;
 /// Attributes that have the remaining percentage in the normalized or in the raw value, depending on the vendor.
 const LIFE_LEFT: [&str; 5] =
     ["DriveLife_Remaining%", "Lifetime_Left", "Lifetime_Remaining%", "Remaining_Lifetime_Perc", "SSD_Life_Left"];
-
-/// What a disk's SMART data says. Later states are worse.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum SmartState {
-    /// No sign of a problem.
-    Good,
-    /// The disk passes its own check, but has errors or is almost worn out.
-    Warning,
-    /// The disk predicts its own failure.
-    Failing,
-}
-
-impl fmt::Display for SmartState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Good => "good",
-            Self::Warning => "warning",
-            Self::Failing => "failing",
-        })
-    }
-}
-
-/// The verdict on one disk.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Smart {
-    /// How bad it is.
-    pub state: SmartState,
-    /// The most important finding, unless the disk is good.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cause: Option<String>,
-}
-
-impl fmt::Display for Smart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.state)?;
-        self.cause.iter().try_for_each(|cause| write!(f, ": {cause}"))
-    }
-}
 
 /// The rows of a report's table of ATA attributes.
 fn attributes(report: &Value) -> impl Iterator<Item = &Value> {
@@ -140,11 +99,9 @@ fn assess(report: &Value) -> Option<Smart> {
     let failed = attributes(report).find(|row| row["when_failed"] == "now").and_then(|row| row["name"].as_str());
     let cause = failed.map(|name| format!("{name:.32} has failed")).or_else(|| counters.into_iter().find_map(exceeded));
     Some(match (has_passed, cause) {
-        (true, None) => Smart { state: SmartState::Good, cause: None },
-        (true, cause) => Smart { state: SmartState::Warning, cause },
-        (false, cause) => {
-            Smart { state: SmartState::Failing, cause: cause.or(Some("its self-assessment failed".into())) }
-        }
+        (true, None) => Smart::new(SmartState::Good, None),
+        (true, cause) => Smart::new(SmartState::Warning, cause),
+        (false, cause) => Smart::new(SmartState::Failing, cause.or(Some("its self-assessment failed".into()))),
     })
 }
 

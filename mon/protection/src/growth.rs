@@ -21,7 +21,7 @@ pub fn reduced_size(osds: usize) -> Option<u32> {
 
 /// The config-key with the value to which ika has lowered `osd_pool_default_size` for managed hosts. Any other
 /// configured size is the operator's.
-pub const REDUCED_SIZE_KEY: &str = "host-planner/reduced_pool_size";
+pub const REDUCED_SIZE_KEY: &str = records::REDUCED_POOL_SIZE.pattern;
 
 /// The reply to `protection grow`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,23 +9,23 @@ use serde::{Deserialize, Serialize};
 use types::OsdId;
 
 /// A list of [`Deadline`].
-pub const DEADLINES_KEY: &str = "jobs/deadlines";
+pub const DEADLINES_KEY: &str = records::JOB_DEADLINES.pattern;
 /// [`Findings`]: the sources outside all schedules, while the cluster has a backup schedule.
-pub const MISSING_KEY: &str = "backup/missing";
+pub const MISSING_KEY: &str = records::BACKUP_MISSING.pattern;
 /// A record with the fields of [`RestoreProgress`].
-pub const RESTORE_KEY: &str = "backup/restore";
+pub const RESTORE_KEY: &str = records::RESTORE.pattern;
 /// With a repository's id: [`DamagedBackups`]. Since release 6.
-pub const DAMAGED_PREFIX: &str = "backup/damaged/";
+pub const DAMAGED_PREFIX: &str = records::BACKUP_DAMAGED.prefix();
 /// With a name: a destination of alerts, with its secrets. Since release 6.
-pub const DESTINATION_PREFIX: &str = "mgr/alerts/destination/";
+pub const DESTINATION_PREFIX: &str = records::ALERT_DESTINATION.prefix();
 /// With a destination's name: a record with the fields of [`Delivery`]. Since release 6.
-pub const DELIVERY_PREFIX: &str = "mgr/alerts/delivery/";
+pub const DELIVERY_PREFIX: &str = records::ALERT_DELIVERY.prefix();
 /// A list of [`Deadline`], one for each bucket replication rule that fails or is late.
-pub const REPLICATION_KEY: &str = "s3/replication-problems";
+pub const REPLICATION_KEY: &str = records::S3_REPLICATION.pattern;
 /// With a gateway's name: [`TokenReport`], while its Vault token has a problem.
-pub const VAULT_TOKEN_PREFIX: &str = "s3/vault-token/";
+pub const VAULT_TOKEN_PREFIX: &str = records::S3_VAULT_TOKEN.prefix();
 /// [`LoweredWeights`], which the monitors write and a host's drain reads. Since release 6.
-pub const SHRUNK_KEY: &str = "health/shrunken-osds";
+pub const SHRUNK_KEY: &str = records::SHRUNKEN_OSDS.pattern;
 
 /// The override weights that the monitors have given to OSDs that lost capacity, in 16.16 fixed point.
 pub type LoweredWeights = BTreeMap<OsdId, u32>;

@@ -5,6 +5,7 @@ use std::{
     fmt,
 };
 
+use records::hosts::DiskUse;
 use serde::{Deserialize, Serialize};
 use types::OsdId;
 
@@ -91,21 +92,6 @@ impl Topology {
         let has_rooms = self.osds.values().any(|place| place.room.is_some());
         [Level::Disk, Level::Host].into_iter().chain(has_rooms.then_some(Level::Room)).collect()
     }
-}
-
-/// A disk of one host, as the host's agent reports it.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct DiskUse {
-    /// The block device, or a directory if the file system has none.
-    pub path: String,
-    /// The daemons that keep data or metadata on the disk.
-    pub daemons: BTreeSet<String>,
-    /// Whether the host's monitor keeps a current backup on the disk.
-    pub has_backup: bool,
-    /// Whether this is a file system whose disk the agent cannot find.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub is_unidentified: bool,
 }
 
 /// The path of each daemon's disk. Disks that share a daemon count as one, named after the disk with most daemons.

@@ -50,7 +50,7 @@ pub(super) async fn convert(folder: &mut Folder, launcher: &mut Launcher<'_>, ho
     raise_gate(launcher, &cluster).await?;
     merge_hosts(folder, launcher, &cluster, host).await?;
     if let Some(size) = folder.reduced_pool_size() {
-        cluster.set_key_value(protection::REDUCED_SIZE_KEY, size.to_string()).await?;
+        cluster.record(client::records::REDUCED_POOL_SIZE).set(&size).await?;
     }
     // The host's services get other names, and so other keys.
     for service in daemons(folder).iter().filter(|daemon| !matches!(daemon.role, Role::Mon | Role::Osd)) {

@@ -19,7 +19,7 @@ use platform::{
     durable::Replacement,
     storage::{Disk, probe},
 };
-use protection::{FULL_SIZE, REDUCED_SIZE_KEY, configured_size};
+use protection::{FULL_SIZE, configured_size};
 use types::{OsdId, Release, Uuid};
 
 use super::{
@@ -240,7 +240,7 @@ async fn tolerated_osds(folder: &Folder, cluster: &Cluster, layout: &Layout) -> 
     let elsewhere = map.osds.values().filter(|osd| osd.up && osd.host != folder.host_name()).count();
     let osds = u32::try_from(layout.existing.len() + layout.new.len() + elsewhere)?;
     let present = configured_size(&map).unwrap_or(FULL_SIZE);
-    let planned = counted_replicas(present, cluster.key_value(REDUCED_SIZE_KEY).await?.is_some());
+    let planned = counted_replicas(present, cluster.record(client::records::REDUCED_POOL_SIZE).exists().await?);
     let spare_copies = map.pools.values().map(|pool| {
         let size = if pool.size == present && pool.erasure().is_none() { planned } else { pool.size };
         size.min(osds).saturating_sub(pool.data_shards())

@@ -6,37 +6,28 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use client::Cluster;
+use client::{Cluster, records::DISK_KEYS};
 use platform::random_bytes;
 use types::Uuid;
 
 use crate::{
     daemons::keys::connect_as_host,
     directory::folder::Folder,
-    system::{
-        monitor_commands::{REPLY_TIMEOUT, command},
-        partitions::Part,
-        tools::Tool,
-    },
+    system::{monitor_commands::REPLY_TIMEOUT, partitions::Part, tools::Tool},
 };
 
 /// It has no `Debug`, so that it cannot be logged.
 pub(super) struct Key(String);
 
-fn key_name(host: &str, osd: Uuid) -> String {
-    format!("host/{host}/dm-crypt/{osd}")
+fn key_name(host: &str, osd: Uuid) -> client::records::Key {
+    DISK_KEYS.of(host).join(osd)
 }
 
 impl Key {
     /// Stores a new key with the monitors, unless an interrupted attempt has stored one.
     pub async fn provide(host: &str, cluster: &Cluster, osd: Uuid) -> Result<Self> {
-        let name = key_name(host, osd);
-        if let Some(key) = cluster.key_value(&name).await.with_context(|| format!("get {name}"))? {
-            return Ok(Self(key));
-        }
-        let key = random_bytes::<32>()?.map(|byte| format!("{byte:02x}")).concat();
-        cluster.set_key_value(&name, key.clone()).await.with_context(|| format!("set {name}"))?;
-        Ok(Self(key))
+        let new = random_bytes::<32>()?.map(|byte| format!("{byte:02x}")).concat();
+        Ok(Self(cluster.record(key_name(host, osd)).provide(&new).await.context("store the dm-crypt key")?))
     }
 
     pub async fn fetch(folder: &Folder, osd: Uuid) -> Result<Self> {
@@ -45,8 +36,8 @@ impl Key {
     }
 
     pub async fn get(host: &str, cluster: &Cluster, osd: Uuid) -> Result<Self> {
-        let name = key_name(host, osd);
-        let key = cluster.key_value(&name).await.context("get the dm-crypt key from the monitors")?;
+        let name = key_name(host, osd).to_string();
+        let key = cluster.record(key_name(host, osd)).text().await.context("get the dm-crypt key from the monitors")?;
         let key = key.with_context(|| format!("the monitors have no config-key {name}; restore it from a backup"))?;
         // A key that was restored from a file may end with a newline.
         Ok(Self(key.trim_end().to_owned()))
@@ -67,7 +58,7 @@ impl Key {
 
 /// Deletes the key of an OSD that was purged safely, if it has one.
 pub(crate) async fn remove_key(cluster: &Cluster, host: &str, osd: Uuid) -> Result<()> {
-    command(cluster, "config-key rm", &[("key", &key_name(host, osd))]).await.map(drop)
+    Ok(cluster.record(key_name(host, osd)).remove().await?)
 }
 
 /// Hands an OSD's key to another host. The old copy is removed last.
@@ -75,8 +66,8 @@ pub(super) async fn move_key(cluster: &Cluster, from: &str, to: &str, osd: Uuid)
     if from == to {
         return Ok(());
     }
-    if cluster.key_value(&key_name(to, osd)).await?.is_none() {
-        cluster.set_key_value(&key_name(to, osd), Key::get(from, cluster, osd).await?.0).await?;
+    if cluster.record(key_name(to, osd)).text().await?.is_none() {
+        cluster.record(key_name(to, osd)).provide(&Key::get(from, cluster, osd).await?.0).await?;
     }
     remove_key(cluster, from, osd).await
 }
