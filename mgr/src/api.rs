@@ -14,7 +14,7 @@ use futures::{future::BoxFuture, stream::BoxStream};
 use platform::origin::Origin;
 use serde_json::Value;
 
-pub(crate) use self::{gateways::Gateways, log::AUDIT_PREFIX, openapi::describe};
+pub(crate) use self::{gateways::Gateways, openapi::describe};
 use crate::sign_in::Account;
 
 /// The path under which all endpoints are served.

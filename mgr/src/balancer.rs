@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use client::{CommandArguments, Result};
+use client::{CommandArguments, Result, records::BALANCER};
 use futures::{StreamExt, TryStreamExt, stream};
 use map::{Change, ClusterFlags, ClusterMap, ConfigOption, Remapper};
 use mgr_planning::{Evaluation, Limits, Plan};
@@ -24,8 +24,8 @@ use crate::{
     shared_state::{MONITORS_DEADLINE, Manager, lock, ticks},
 };
 
-/// `off` stops the balancer. With any other value or none, it runs.
-const SWITCH_KEY: &str = "mgr/balancer/active";
+/// The name of the record whose value `off` stops the balancer. With any other value or none, it runs.
+const SWITCH: &str = "active";
 /// The pause after startup, and after a round that found nothing to do.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 /// The pause while a balancing run waits for its PGs to become clean.
@@ -69,7 +69,7 @@ const BALANCED: &str = "the distribution is as even as the rules allow";
 
 impl Manager {
     pub async fn switch_balancer(&self, is_on: bool) -> Result<()> {
-        self.cluster.set_key_value(SWITCH_KEY, if is_on { "on" } else { "off" }.to_owned()).await?;
+        self.cluster.record(BALANCER.of(SWITCH)).set_text(if is_on { "on" } else { "off" }).await?;
         *lock(&self.balancer.last) = None;
         if is_on {
             self.balancer.switched_on.notify_one();
@@ -78,7 +78,7 @@ impl Manager {
     }
 
     async fn is_balancer_on(&self) -> Result<bool> {
-        Ok(within(MONITORS_DEADLINE, self.cluster.key_value(SWITCH_KEY)).await?.as_deref() != Some("off"))
+        Ok(within(MONITORS_DEADLINE, self.cluster.record(BALANCER.of(SWITCH)).text()).await?.as_deref() != Some("off"))
     }
 
     pub async fn balancer_status(&self) -> Result<Status> {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
+use client::{Cluster, CommandArguments, Error, ErrorKind, Result, records::USAGE_HISTORY};
 use map::{ConfigOption, ConfigSubject, EffectiveSettings, Mapping};
 use mgr_planning::{Assumptions, Durability, History, Situation};
 use protection::Topology;
@@ -24,7 +24,6 @@ use crate::{
     tell::Exchange,
 };
 
-const HISTORY_KEY: &str = "mgr/history";
 /// Seconds between two writes of the history. A failover loses at most this much of the recovery measurements.
 const HISTORY_STORED_EVERY: u64 = 600;
 /// Seconds for which a newly active manager waits for all PGs to report before it plans with what it has.
@@ -180,11 +179,11 @@ impl Manager {
         if stored.is_idle_since(&self.load_history().await?) {
             return Ok(());
         }
-        within(MONITORS_DEADLINE, self.cluster.set_key_value(HISTORY_KEY, stored.encode())).await
+        within(MONITORS_DEADLINE, self.cluster.record(USAGE_HISTORY).set_text(stored.encode())).await
     }
 
     async fn load_history(&self) -> Result<History> {
-        let stored = within(MONITORS_DEADLINE, self.cluster.key_value(HISTORY_KEY)).await?;
+        let stored = within(MONITORS_DEADLINE, self.cluster.record(USAGE_HISTORY).text()).await?;
         let decoded = stored.map(|text| History::decode(&text)).transpose();
         let decoded = decoded.inspect_err(|error| tracing::warn!(%error, "starting a new growth history"));
         Ok(decoded.ok().flatten().unwrap_or_default())

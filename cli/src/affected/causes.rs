@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use client::{Cluster, CommandArguments, Error, Result};
+use client::{Cluster, CommandArguments, Error, Result, records::LOST_OBJECTS};
 use futures::{StreamExt, stream};
 use map::PublishedMap;
 use replies::pg::PgList;
@@ -12,9 +12,8 @@ use types::{ObjectName, PgId, PoolId};
 
 use super::{AffectedArguments, Gaps, REQUESTS_AT_ONCE, lost_omaps};
 
-/// The monitors' keys `lost-objects/PGID/TIME.N` hold JSON lists of [`Name`].
-const LOST_PREFIX: &str = "lost-objects/";
-/// The services' object names are short enough that this many fit one value of 64 KiB.
+/// The records `lost-objects/PGID/TIME.N` are JSON lists of [`Name`]. The services' object names are short enough that
+/// this many fit one value of 64 KiB.
 const LOST_PER_KEY: usize = 100;
 
 /// An object's name as `pg query` shows it, with ASCII escapes. Without a namespace it stands for every namespace.
@@ -85,11 +84,9 @@ impl Causes {
     }
 
     async fn add_lost(&mut self, cluster: &Cluster) -> Result<()> {
-        for key in lost_keys(cluster).await? {
-            let pg: PgId = key.split('/').nth(1).unwrap_or_default().parse()?;
-            let Some(value) = cluster.key_value(&key).await? else { continue };
-            let names = serde_json::from_str(&value)
-                .map_err(|error| Error::damaged(format!("invalid value of {key}: {error}")))?;
+        for key in cluster.record_names(LOST_OBJECTS).await? {
+            let pg: PgId = key.split('/').next().unwrap_or_default().parse()?;
+            let names = cluster.record(LOST_OBJECTS.of(key)).get().await?.unwrap_or_default();
             self.add(pg.pool, names, "lost");
         }
         Ok(())
@@ -216,19 +213,14 @@ pub async fn query(cluster: &Cluster, pg: PgId) -> Result<PgQuery> {
 pub(crate) async fn record_lost(cluster: &Cluster, pg: PgId, names: &[Name]) -> Result<()> {
     let now_ms = telemetry::clock::wall_clock_milliseconds();
     for (number, names) in names.chunks(LOST_PER_KEY).enumerate() {
-        cluster.set_key_value(&format!("{LOST_PREFIX}{pg}/{now_ms}.{number}"), json!(names).to_string()).await?;
+        cluster.record(LOST_OBJECTS.of(format!("{pg}/{now_ms}.{number}"))).set(&json!(names)).await?;
     }
     Ok(())
 }
 
-async fn lost_keys(cluster: &Cluster) -> Result<Vec<String>> {
-    let mut keys: Vec<String> = cluster.command_as("config-key ls", CommandArguments::new()).await?;
-    keys.retain(|key| key.starts_with(LOST_PREFIX));
-    Ok(keys)
-}
-
 pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<()> {
-    let (causes, keys) = (Causes::of_recreated_pgs(cluster.refresh_map().await?), lost_keys(cluster).await?);
+    let causes = Causes::of_recreated_pgs(cluster.refresh_map().await?);
+    let keys = cluster.record_names(LOST_OBJECTS).await?;
     let partial = lost_omaps::acceptable(cluster, &causes.map).await?;
     if !partial.is_empty() && !is_confirmed {
         return Err(Error::invalid(format!(
@@ -242,7 +234,7 @@ pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result
     }
     for pg in causes.recreated {
         // The loss of unfound objects needs no confirmation, because the operator has seen their names.
-        let is_listed = keys.iter().any(|key| key.starts_with(&format!("{LOST_PREFIX}{pg}/")));
+        let is_listed = keys.iter().any(|key| key.starts_with(&format!("{pg}/")));
         let is_confirmed = is_confirmed || is_listed && !causes.map.renewed_pgs.contains_key(&pg);
         let pg = pg.to_string();
         let mut words = vec!["pg", "accept-loss", pg.as_str()];
@@ -250,7 +242,7 @@ pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result
         cluster.command_line(&words, "").await?;
     }
     for key in keys {
-        cluster.command("config-key rm", CommandArguments::from([("key".to_owned(), key)]), "").await?;
+        cluster.record(LOST_OBJECTS.of(key)).remove().await?;
     }
     Ok(())
 }

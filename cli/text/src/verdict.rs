@@ -25,6 +25,12 @@ pub enum Question {
     ByError,
 }
 
+/// Whether the output of a command is a stored value, which must not be formatted even if it looks like JSON.
+#[doc(hidden)]
+pub fn is_user_data(words: &[&str]) -> bool {
+    words.starts_with(&["config-key", "get"])
+}
+
 impl Question {
     /// The question that the command `words` answers, if any.
     pub fn of(words: &[&str]) -> Option<Self> {

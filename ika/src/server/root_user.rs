@@ -3,14 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, DashboardRole, DashboardUser, ErrorKind, PasswordHash};
+use client::{Cluster, DashboardRole, DashboardUser, ErrorKind, PasswordHash, records::ROOT_USER};
 use s3::{Administration, GivenKey};
 
 use crate::local_cluster::{row, say};
 
 pub(super) const S3_USER: &str = "root";
-/// The `config-key` that holds the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
-const APPLIED_NAME_KEY: &str = "server/root_user";
 pub(super) const PASSWORD_FILE: &str = "dashboard-password";
 
 /// `IKA_ROOT_USER` and `IKA_ROOT_PASSWORD`, or their aliases.
@@ -48,7 +46,8 @@ impl Credentials {
     /// Makes these the root user's credentials, and ends the previous ones. Unchanged credentials need no write, so a
     /// full server starts too. An interrupted change is completed by the next call.
     pub async fn apply(&self, admin: &Cluster, s3: &Administration, directory: &Path) -> Result<()> {
-        let (users, previous) = (s3.users(), admin.key_value(APPLIED_NAME_KEY).await?);
+        // The record has the last `IKA_ROOT_USER`, so that its key ends when the variable changes.
+        let (users, previous) = (s3.users(), admin.record(ROOT_USER).text().await?);
         let existing = s3.active_key(&self.name).await?;
         let is_current = existing.is_some_and(|key| key.user == S3_USER && key.secret == self.password);
         if is_current && previous.as_ref() == Some(&self.name) {
@@ -82,7 +81,7 @@ impl Credentials {
                 users.remove_key(&key.access).await?;
             }
         }
-        admin.set_key_value(APPLIED_NAME_KEY, self.name.clone()).await?;
+        admin.record(ROOT_USER).set_text(self.name.clone()).await?;
         let key = GivenKey { access: Some(self.name.clone()), secret: Some(self.password.clone()) };
         s3.add_root_key(S3_USER, key).await.context("create the root user's key")
     }
@@ -106,9 +105,7 @@ async fn end_generated_password(admin: &Cluster, directory: &Path) -> Result<()>
 pub(super) async fn generate(admin: &Cluster, s3: &Administration, directory: &Path) -> Result<String> {
     let (_, key) = s3.provide_user(S3_USER).await.context("create the root user")?;
     s3.set_admin(S3_USER, true).await?;
-    if admin.key_value(APPLIED_NAME_KEY).await?.is_none() {
-        admin.set_key_value(APPLIED_NAME_KEY, key.access.clone()).await?;
-    }
+    admin.record(ROOT_USER).provide(&key.access).await?;
     let mut text = format!("The root user has these keys; `ika s3 env --user {S3_USER}` shows them again.\n");
     row(&mut text, "access key", &key.access);
     row(&mut text, "secret key", &key.secret);

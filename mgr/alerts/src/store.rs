@@ -8,17 +8,19 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use client::{Cluster, CommandArguments, Error, Result};
+use client::{
+    Cluster, Error, Result,
+    records::{ALERT_DELIVERY, ALERT_DESTINATION, ALERT_TEST, RESTORE},
+};
 use jobs::check_name;
 use platform::random_number;
-use protection::records::{DELIVERY_PREFIX, DESTINATION_PREFIX, Delivery, RESTORE_KEY, RestoreProgress, RestoreStage};
+use protection::records::{Delivery, RestoreProgress, RestoreStage};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use types::Release;
 
 use crate::{Destination, Kind, tracker::Level};
 
-const TEST_PREFIX: &str = "mgr/alerts/test/";
 /// Each manager reads all of them at each poll.
 const DESTINATIONS_MAX: usize = 16;
 /// Longer than two deliveries, and shorter than a call of the REST API.
@@ -87,33 +89,29 @@ impl Alerts<'_> {
         if !self.0.refresh_map().await?.daemons_support(Release::SIXTH) {
             return Err(Error::invalid("alerts need `require_osd_release` 6; finish the upgrade first"));
         }
-        let mut others = self.read().await?;
-        let old = others.remove(name);
-        if old.is_some() && !replaces {
-            return Err(Error::exists(format!("destination `{name}` already exists; add --replace to change it")));
-        }
-        let is_same =
-            |old: &Destination| (old.kind, &old.url, &old.to) == (destination.kind, &destination.url, &destination.to);
-        let follows = old.and_then(|old| old.destination.ok()).filter(is_same).map(|old| old.id);
-        let destination = Destination { follows, ..destination };
-        if others.len() >= DESTINATIONS_MAX {
+        let others = self.0.record_names(ALERT_DESTINATION).await?.into_iter().filter(|other| other != name).count();
+        if others >= DESTINATIONS_MAX {
             return Err(Error::full(format!(
                 "the limit of {DESTINATIONS_MAX} destinations is reached; remove one first"
             )));
         }
-        self.write(
-            DESTINATION_PREFIX,
-            name,
-            Some(json!(Destination { id: random_number()?, ..destination }).to_string()),
-        )
-        .await
+        let is_same =
+            |old: &Destination| (old.kind, &old.url, &old.to) == (destination.kind, &destination.url, &destination.to);
+        let replace = |old: Option<&str>| {
+            if old.is_some() && !replaces {
+                return Err(Error::exists(format!("destination `{name}` already exists; add --replace to change it")));
+            }
+            let follows = old.and_then(|old| decode_destination(old).ok()).filter(is_same).map(|old| old.id);
+            Ok(Some(json!(Destination { id: random_number()?, follows, ..destination.clone() }).to_string()))
+        };
+        self.0.record(ALERT_DESTINATION.of(name)).update_text(replace).await.map(drop)
     }
 
     /// Removes a destination with its secrets.
     pub async fn remove(self, name: &str) -> Result<()> {
         self.get(name).await?;
-        for prefix in [DESTINATION_PREFIX, DELIVERY_PREFIX, TEST_PREFIX] {
-            self.write(prefix, name, None).await?;
+        for kind in [ALERT_DESTINATION, ALERT_DELIVERY, ALERT_TEST] {
+            self.0.record(kind.of(name)).remove().await?;
         }
         Ok(())
     }
@@ -144,7 +142,7 @@ impl Alerts<'_> {
             return Err(Error::exists("this cluster was restored, and sends nothing until `ika backup resume`"));
         }
         let before = self.get(name).await?.progress.and_then(|progress| progress.tested);
-        self.write(TEST_PREFIX, name, Some(random_number()?.to_string())).await?;
+        self.0.record(ALERT_TEST.of(name)).set(&random_number()?).await?;
         let served = async {
             loop {
                 platform::pause(TEST_POLL_INTERVAL).await;
@@ -157,7 +155,7 @@ impl Alerts<'_> {
             }
         };
         let outcome = tokio::time::timeout(TEST_TIMEOUT, served).await;
-        self.write(TEST_PREFIX, name, None).await?;
+        self.0.record(ALERT_TEST.of(name)).remove().await?;
         outcome.map_err(|_| Error::retry("no manager has sent the test; `ika status` shows whether one is active"))?
     }
 
@@ -167,18 +165,11 @@ impl Alerts<'_> {
     }
 
     pub(crate) async fn read(self) -> Result<BTreeMap<String, Records>> {
-        let keys: Vec<String> = self.0.command_as("config-key ls", CommandArguments::new()).await?;
-        let names = keys.iter().filter_map(|key| key.strip_prefix(DESTINATION_PREFIX)).map(str::to_owned);
         let mut all = BTreeMap::new();
-        for name in names.collect::<Vec<_>>() {
-            let mut values = [None, None, None];
-            for (value, prefix) in values.iter_mut().zip([DESTINATION_PREFIX, DELIVERY_PREFIX, TEST_PREFIX]) {
-                let key = format!("{prefix}{name}");
-                if keys.contains(&key) {
-                    *value = self.0.key_value(&key).await?;
-                }
-            }
-            let [Some(destination), progress, test] = values else { continue };
+        for name in self.0.record_names(ALERT_DESTINATION).await? {
+            let Some(destination) = self.0.record(ALERT_DESTINATION.of(&name)).text().await? else { continue };
+            let progress = self.0.record(ALERT_DELIVERY.of(&name)).text().await?;
+            let test = self.0.record(ALERT_TEST.of(&name)).text().await?;
             let progress = progress.and_then(|text| serde_json::from_str(&text).ok());
             all.insert(name, Records { destination: decode_destination(&destination), progress, test });
         }
@@ -189,18 +180,11 @@ impl Alerts<'_> {
     pub(crate) async fn is_paused(self) -> Result<bool> {
         let is_resumed =
             |text: &str| serde_json::from_str(text).is_ok_and(|it: RestoreProgress| it.stage == RestoreStage::Resumed);
-        Ok(self.0.key_value(RESTORE_KEY).await?.is_some_and(|text| !is_resumed(&text)))
+        Ok(self.0.record(RESTORE).text().await?.is_some_and(|text| !is_resumed(&text)))
     }
 
     pub(crate) async fn store_progress(self, name: &str, progress: &Progress) -> Result<()> {
-        self.write(DELIVERY_PREFIX, name, Some(json!(progress).to_string())).await
-    }
-
-    async fn write(self, prefix: &str, name: &str, value: Option<String>) -> Result<()> {
-        let command = if value.is_some() { "config-key set" } else { "config-key rm" };
-        let arguments = CommandArguments::from([("key".to_owned(), format!("{prefix}{name}"))]);
-        // As input and not as an argument, which the monitors may log.
-        self.0.command(command, arguments, value.unwrap_or_default()).await.map(drop)
+        self.0.record(ALERT_DELIVERY.of(name)).set(&json!(progress)).await
     }
 }
 

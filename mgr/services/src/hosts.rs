@@ -5,7 +5,7 @@ mod records;
 
 use std::time::Duration;
 
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorKind, Result, records::DISK_REQUEST};
 use local::hosts::{self, Host};
 use mgr::api::{
     Access::{Audited, View},
@@ -164,7 +164,10 @@ async fn request(call: &Call, action: Action) -> Result<Reply> {
     let (id, is_dry_run) = (client::generate_password()?, flag(call, "dry_run")?);
     let requesting = REQUESTING.lock().await;
     let expires_ms = cluster.time().await?.latest_ms() + REQUEST_LIFETIME.as_secs() * 1000;
-    Request { id: id.clone(), expires_ms, is_dry_run, action }.store(cluster, &host).await?;
+    cluster
+        .record(DISK_REQUEST.of(&host))
+        .set(&json!(Request { id: id.clone(), expires_ms, is_dry_run, action }))
+        .await?;
     let silent = |_| Error::retry(format!("the agent of host {host} does not reply, so nothing was changed"));
     let accepted =
         timeout(PATIENCE, wait_for(cluster, &host, |operation| operation.id == id)).await.map_err(silent)??;

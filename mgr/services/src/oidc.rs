@@ -3,7 +3,7 @@
 
 mod provider;
 
-use client::{Cluster, Error, Result};
+use client::{Cluster, Error, Result, records::DASHBOARD_OIDC};
 use mgr::api::{
     Access::{Audited, Inspect},
     Call, Endpoint, Reply,
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 use crate::api::{data, done, function};
 
-const KEY: &str = "mgr/dashboard/oidc";
+const KEY: &str = DASHBOARD_OIDC.pattern;
 const VERSION: u32 = 1;
 const SCOPES_DEFAULT: &str = "openid profile email";
 const ROLES_CLAIM_DEFAULT: &str = "groups";
@@ -48,7 +48,7 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[
     Endpoint::new((Delete, "/oidc"), &[], Audited, "Remove the OpenID Connect provider", function!(remove)),
 ];
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Settings {
     version: u32,
     /// Random, so that equal settings do not bring ended sessions back.
@@ -69,14 +69,14 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
+    fn decode(text: &str) -> Result<Self> {
+        let settings = serde_json::from_str::<Self>(text).ok().filter(|settings| settings.version == VERSION);
+        settings
+            .ok_or_else(|| Error::damaged(format!("invalid config-key {KEY}: expected version {VERSION}; remove it")))
+    }
+
     pub async fn load(cluster: &Cluster) -> Result<Option<Self>> {
-        let parse = |text: String| {
-            let settings = serde_json::from_str::<Self>(&text).ok().filter(|settings| settings.version == VERSION);
-            settings.ok_or_else(|| {
-                Error::damaged(format!("invalid config-key {KEY}: expected version {VERSION}; remove it"))
-            })
-        };
-        cluster.key_value(KEY).await?.map(parse).transpose()
+        cluster.record(DASHBOARD_OIDC).text().await?.as_deref().map(Self::decode).transpose()
     }
 
     fn from_call(call: &Call) -> Result<Self> {
@@ -141,18 +141,21 @@ async fn show(call: Call) -> Result<Reply> {
 }
 
 async fn set(call: Call) -> Result<Reply> {
-    let mut settings = Settings::from_call(&call)?;
+    let settings = Settings::from_call(&call)?;
+    settings.discover().await?;
     // The stored secret must never go to another provider.
     let is_same_client = |old: &Settings| (&old.issuer, &old.client_id) == (&settings.issuer, &settings.client_id);
-    let kept = Settings::load(&call.cluster).await?.filter(is_same_client).and_then(|old| old.client_secret);
-    settings.client_secret = settings.client_secret.or(kept);
-    settings.discover().await?;
-    call.cluster.set_key_value(KEY, json!(settings).to_string()).await?;
+    let replace = |old: Option<&str>| {
+        let kept = old.map(Settings::decode).transpose()?.filter(is_same_client).and_then(|old| old.client_secret);
+        let client_secret = settings.client_secret.clone().or(kept);
+        Ok(Some(json!(Settings { client_secret, ..settings.clone() }).to_string()))
+    };
+    call.cluster.record(DASHBOARD_OIDC).update_text(replace).await?;
     done(format!("users of {} can sign in", settings.issuer))
 }
 
 async fn remove(call: Call) -> Result<Reply> {
-    call.cluster.command("config-key rm", [("key".to_owned(), KEY.to_owned())].into(), "").await?;
+    call.cluster.record(DASHBOARD_OIDC).remove().await?;
     done("identity provider removed".to_owned())
 }
 

@@ -1,12 +1,11 @@
 //! The cluster log. The monitors send a manager the audit log too, and the manager shows that only to administrators.
 
 use client::{CommandArguments, DashboardRole, Error, Result};
+use replies::cluster::AUDIT_PREFIX;
 use serde_json::Value;
 
 use super::{Access::View, Call, Endpoint, Handler, Reply, Verb::Get};
 
-/// Begins each entry that a manager writes. The monitors put such entries into the audit channel.
-pub(crate) const AUDIT_PREFIX: &str = "audit: ";
 /// The monitors' default and their limit.
 const ENTRIES_DEFAULT: usize = 20;
 const ENTRIES_MAX: usize = 1000;

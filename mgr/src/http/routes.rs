@@ -27,7 +27,7 @@ use types::Time;
 
 use super::{assets, login, oidc, rest, session::Accounts};
 use crate::{
-    api::{self, AUDIT_PREFIX, Endpoint, Gateways},
+    api::{self, Endpoint, Gateways},
     board::{Board, Role},
     inquiries::within,
     shared_state::{MONITORS_DEADLINE, lock},
@@ -115,7 +115,8 @@ impl Site {
         if account.role().is_none() && !lock(&self.s3_audit_budget).take(boot_clock_now()) {
             return Ok(());
         }
-        let text = format!("{AUDIT_PREFIX}{}", &entry[..entry.floor_char_boundary(AUDIT_BYTES_MAX)]);
+        let text =
+            format!("{}{}", replies::cluster::AUDIT_PREFIX, &entry[..entry.floor_char_boundary(AUDIT_BYTES_MAX)]);
         within(MONITORS_DEADLINE, self.cluster.command("log", [("logtext".to_owned(), text)].into(), ""))
             .await
             .map(drop)

@@ -13,7 +13,7 @@ use std::{
 };
 
 use axum::http::{HeaderMap, header};
-use client::{Cluster, ClusterClock, ClusterKey, DashboardRole, DashboardUser, Error, Result};
+use client::{Cluster, ClusterClock, ClusterKey, DashboardRole, DashboardUser, Result};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 
@@ -223,26 +223,19 @@ impl Accounts {
     /// Gives this manager and the monitors the sign-outs that only the other has.
     async fn merge_sign_outs(&self, subject: &Subject) -> Result<()> {
         let key = subject.sign_outs_key();
-        let text = self.cluster.key_value(&key).await?;
-        let stored: BTreeSet<u64> = serde_json::from_str(text.as_deref().unwrap_or("[]"))
-            .map_err(|error| Error::damaged(format!("invalid config-key {key}: {error}")))?;
-        let merged = {
+        let merge = |stored: Option<BTreeSet<u64>>| {
             let mut sign_outs = lock(&self.sign_outs);
-            let known = sign_outs.entry(key.clone()).or_default();
-            known.extend(stored.iter().copied());
-            known.0.clone()
+            let known = sign_outs.entry(key.to_string()).or_default();
+            known.extend(stored.into_iter().flatten());
+            Ok(Some(known.0.clone()).filter(|merged| !merged.is_empty()))
         };
-        if merged == stored {
-            Ok(())
-        } else {
-            self.cluster.set_key_value(&key, serde_json::json!(merged).to_string()).await
-        }
+        self.cluster.record(key.clone()).update(merge).await.map(drop)
     }
 
     /// Ends a request's session. After an error, it has ended only on this manager until the monitors reply again.
     pub(super) async fn sign_out(&self, headers: &HeaderMap) -> Result<()> {
         let Some(claim) = self.claim(headers) else { return Ok(()) };
-        lock(&self.sign_outs).entry(claim.subject.sign_outs_key()).or_default().extend([claim.expires_ms]);
+        lock(&self.sign_outs).entry(claim.subject.sign_outs_key().to_string()).or_default().extend([claim.expires_ms]);
         within(MONITORS_DEADLINE, self.merge_sign_outs(&claim.subject)).await
     }
 
@@ -265,7 +258,7 @@ impl Accounts {
     }
 
     fn admitted(&self, claim: &Claim, holder: Option<Holder>) -> Option<Account> {
-        let key = claim.subject.sign_outs_key();
+        let key = claim.subject.sign_outs_key().to_string();
         let has_ended = lock(&self.sign_outs).get(&key).is_some_and(|ended| ended.covers(claim.expires_ms));
         let holder = holder.filter(|holder| !has_ended && self.signer.admits(claim, &holder.secret, self.now_ms()));
         holder.map(|holder| holder.account)

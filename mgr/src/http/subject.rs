@@ -20,14 +20,14 @@ pub(super) enum Subject {
 
 impl Subject {
     /// The `config-key` with the sign-outs of this subject.
-    pub fn sign_outs_key(&self) -> String {
+    pub fn sign_outs_key(&self) -> client::records::Key {
         let shared = |kind: &str, name: &str| format!("{kind}+{}", Sha256::digest(name)[0] % SHARED_LISTS);
         let list = match self {
             Self::User(name) => name.clone(),
             Self::AccessKey(id) => shared("s3", id),
             Self::Federated(_, name) => shared("oidc", name),
         };
-        format!("mgr/dashboard/signed_out/{list}")
+        client::records::SIGN_OUTS.of(list)
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
             (Subject::Federated(DashboardRole::ReadOnly, "abc".to_owned()), "oidc/read-only/616263", "oidc+26"),
         ] {
             assert_eq!(subject.to_string(), text);
-            assert_eq!(subject.sign_outs_key(), format!("mgr/dashboard/signed_out/{list}"));
+            assert_eq!(subject.sign_outs_key().to_string(), format!("mgr/dashboard/signed_out/{list}"));
             assert_eq!(text.parse(), Ok(subject));
         }
         let odd = Subject::Federated(DashboardRole::Admin, "a:b/c; é\n".to_owned());

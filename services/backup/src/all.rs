@@ -22,11 +22,11 @@ mod survey;
 
 use std::collections::BTreeMap;
 
-use client::{Cluster, Error, Result};
+use client::{Cluster, Result, records::RESTORE};
 pub(crate) use held::Held;
 pub use held::resume;
 pub use plan::Plan;
-use protection::records::{RESTORE_KEY, RestoreStage as Stage};
+use protection::records::RestoreStage as Stage;
 pub use restore::{Restored, has_mds, is_restored, restore_all, restored_from};
 pub use save::Saved;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ use setup::Setup;
 pub use survey::Survey;
 pub(crate) use survey::{impatient, is_internal, is_staged};
 
-use crate::{Source, findings::Findings, saver::to_json};
+use crate::{Source, findings::Findings};
 
 const INVENTORY: &str = "all.json";
 
@@ -51,7 +51,7 @@ struct Inventory {
     setup: Setup,
 }
 
-/// The value of [`RESTORE_KEY`].
+/// The value of [`RESTORE`].
 #[derive(Serialize, Deserialize)]
 struct RestoreRecord {
     stage: Stage,
@@ -66,18 +66,18 @@ struct RestoreRecord {
 
 impl RestoreRecord {
     async fn load(cluster: &Cluster) -> Result<Option<Self>> {
-        let invalid = |error| Error::damaged(format!("the config-key {RESTORE_KEY} is invalid: {error}"));
-        cluster.key_value(RESTORE_KEY).await?.map(|text| serde_json::from_str(&text).map_err(invalid)).transpose()
+        cluster.record(RESTORE).get().await
     }
 
     async fn store(&self, cluster: &Cluster) -> Result<()> {
-        cluster.command_line(&["config-key", "set", RESTORE_KEY], to_json(self)).await.map(drop)
+        cluster.record(RESTORE).set(self).await
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::saver::to_json;
 
     #[test]
     fn the_stored_documents_are_fixed() {

@@ -1,18 +1,16 @@
 //! Which sources the backup schedules cover.
 
-use client::{Cluster, Result};
+use client::{
+    Cluster, Result,
+    records::{BACKUP_MISSING, BACKUP_STATUS},
+};
 use jobs::{Job, Jobs, Kind};
-use protection::records::{Findings, MISSING_KEY};
+use protection::records::Findings;
 use serde::Deserialize;
 use serde_json::json;
 use types::Release;
 
-use crate::{
-    BackupJob, BackupSpec, Source, Survey,
-    all::impatient,
-    backup_schedule::verified_ms,
-    status::{Published, STATUS_KEY},
-};
+use crate::{BackupJob, BackupSpec, Source, Survey, all::impatient, backup_schedule::verified_ms, status::Published};
 
 /// Keeps the monitors' value small.
 const NAMED_MAX: usize = 50;
@@ -56,8 +54,8 @@ pub async fn publish_coverage(cluster: &Cluster) -> Result<()> {
     let cluster = &impatient(cluster);
     let schedules = Schedule::list(cluster).await?;
     if schedules.is_empty() {
-        publish(cluster, MISSING_KEY, None).await?;
-        return publish(cluster, STATUS_KEY, None).await;
+        cluster.record(BACKUP_MISSING).publish(None).await?;
+        return cluster.record(BACKUP_STATUS).publish(None).await;
     }
     let is_covered = |source: &Source| schedules.iter().any(|schedule| schedule.covers(source));
     let Survey { mut sources, unlisted } = Survey::take(cluster).await?;
@@ -67,21 +65,13 @@ pub async fn publish_coverage(cluster: &Cluster) -> Result<()> {
         sources.iter().filter(|source| !is_covered(source)).for_each(|source| missing.add(source));
         missing.shorten(NAMED_MAX);
         let value = (!missing.is_empty()).then(|| json!(missing).to_string());
-        publish(cluster, MISSING_KEY, value).await?;
+        cluster.record(BACKUP_MISSING).publish(value).await?;
     }
     if cluster.map().daemons_support(Release::FIFTH) {
         // What cannot be listed counts as one source without a backup, so that the status assures nothing about it.
         let unknown = unlisted.iter().map(|(prefix, _)| format!("{prefix}*")).collect();
         let status = Box::pin(Published::gather(cluster, &schedules, &sources, unknown)).await?;
-        publish(cluster, STATUS_KEY, Some(json!(status).to_string())).await?;
+        cluster.record(BACKUP_STATUS).publish(Some(json!(status).to_string())).await?;
     }
     unlisted.into_iter().next().map_or(Ok(()), |(_, error)| Err(error))
-}
-
-pub(crate) async fn publish(cluster: &Cluster, key: &str, value: Option<String>) -> Result<()> {
-    if cluster.key_value(key).await? == value {
-        return Ok(());
-    }
-    let verb = if value.is_some() { "set" } else { "rm" };
-    cluster.command_line(&["config-key", verb, key], value.unwrap_or_default()).await.map(drop)
 }

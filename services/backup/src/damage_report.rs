@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use backup_repository::{Id, LockKind, Repository, Verified};
-use client::{Cluster, ErrorKind, Result};
-use protection::records::{DAMAGED_PREFIX, DamagedBackups};
+use client::{Cluster, ErrorKind, Result, records::BACKUP_DAMAGED};
+use protection::records::DamagedBackups;
 use serde_json::json;
 use types::Release;
 
-use crate::{Catalog, check_rewritten, coverage::publish};
+use crate::{Catalog, check_rewritten};
 
 /// Keeps the monitors' value small.
 const NAMED_MAX: usize = 20;
@@ -16,10 +16,6 @@ const NAMED_MAX: usize = 20;
 /// The damaged backups of a cluster's repositories.
 #[derive(Debug, Clone, Copy)]
 pub struct DamageReport<'a>(pub &'a Cluster);
-
-fn key(repository: Id) -> String {
-    format!("{DAMAGED_PREFIX}{repository}")
-}
 
 impl DamageReport<'_> {
     /// Publishes the result of a verification. `is_whole` says that it has read all data of all backups.
@@ -53,12 +49,13 @@ impl DamageReport<'_> {
 
     /// Forgets a repository that no remote has any more.
     pub async fn forget(self, repository: Id) -> Result<()> {
-        publish(self.0, &key(repository), None).await
+        self.0.record(BACKUP_DAMAGED.of(repository)).publish(None).await
     }
 
     async fn load(self, repository: &Repository) -> Result<Option<DamagedBackups>> {
         // The next result replaces an invalid record.
-        Ok(self.0.key_value(&key(repository.id())).await?.map(|text| serde_json::from_str(&text).unwrap_or_default()))
+        let text = self.0.record(BACKUP_DAMAGED.of(repository.id())).text().await?;
+        Ok(text.map(|text| serde_json::from_str(&text).unwrap_or_default()))
     }
 
     async fn store(self, repository: &Repository, damaged: &[(Id, String)], is_unrecorded: bool) -> Result<()> {
@@ -69,7 +66,7 @@ impl DamageReport<'_> {
         record.backups.shorten(NAMED_MAX);
         record.is_unrecorded = is_unrecorded;
         let is_raised = !damaged.is_empty() && self.0.map().daemons_support(Release::SIXTH);
-        publish(self.0, &key(repository.id()), is_raised.then(|| json!(record).to_string())).await
+        self.0.record(BACKUP_DAMAGED.of(repository.id())).publish(is_raised.then(|| json!(record).to_string())).await
     }
 }
 

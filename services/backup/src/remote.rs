@@ -3,13 +3,12 @@
 use std::{collections::BTreeSet, fmt, path::Path, sync::Arc};
 
 use backup_repository::{Backend, Directory, Id, Repository, S3, S3Settings};
-use client::{Cluster, CommandArguments, Config, Error, ErrorKind, Result};
+use client::{Cluster, Config, Error, ErrorKind, Result, records::REMOTE};
 use jobs::{Jobs, check_name};
 use replies::auth::Key;
 use serde::{Deserialize, Serialize};
 use types::Release;
 
-const KEY_PREFIX: &str = "remote/";
 const VERSION: u32 = 1;
 /// The repositories that can take turns at one location.
 const REPOSITORIES_MAX: usize = 16;
@@ -89,7 +88,7 @@ impl Remote {
 
     /// The ika cluster that `peer` is connected to with `config`. Its location is `ika:CLUSTER_ID`.
     pub async fn of_cluster(peer: &Cluster, config: &Config) -> Result<Self> {
-        let arguments = CommandArguments::from([("entity".to_owned(), config.name.to_string())]);
+        let arguments = client::CommandArguments::from([("entity".to_owned(), config.name.to_string())]);
         let reply = peer.command_as("auth get-key", arguments).await;
         let Key { key } = reply.map_err(|error| error.context("a mirror needs an administrator's key"))?;
         let config = Config { key: None, keyring: None, sockets: None, secret: None, ..config.clone() };
@@ -223,8 +222,7 @@ impl Remotes<'_> {
         if remote.uses_role() && !self.0.map().daemons_support(Release::FIFTH) {
             return Err(Error::invalid("a remote with a role needs `require_osd_release` 5; finish the upgrade first"));
         }
-        let key = format!("{KEY_PREFIX}{name}");
-        let old = self.0.key_value(&key).await?;
+        let old = self.0.record(REMOTE.of(name)).text().await?;
         if old.is_some() && !replaces {
             return Err(Error::exists(format!("remote `{name}` already exists; add --replace to change it")));
         }
@@ -242,7 +240,7 @@ impl Remotes<'_> {
             };
             remote.repository = Some(repository.id());
             // The new record also replaces one that is damaged.
-            let old = old.and_then(|record| serde_json::from_str::<Remote>(&record).ok());
+            let old = old.as_ref().and_then(|record| serde_json::from_str::<Remote>(record).ok());
             let old = old.filter(|old| old.location == remote.location);
             if self.0.map().daemons_support(Release::SIXTH) {
                 let earlier = old.iter().flat_map(Remote::repositories).filter(|id| *id != repository.id());
@@ -261,14 +259,16 @@ impl Remotes<'_> {
             s3::replication::check_remote(&record)?;
         }
         s3::replication::follow_remote(self.0, name, Some(&record)).await?;
-        // As input and not as an argument, which the monitors may log.
-        self.0.command_line(&["config-key", "set", &key], record).await.map(|_| is_new)
+        // A concurrent record may have the only copy of a passphrase.
+        let changed = || Error::exists(format!("another command has changed the remote `{name}`; see `ika remote ls`"));
+        let replace = |now: Option<&str>| if now == old.as_deref() { Ok(Some(record.clone())) } else { Err(changed()) };
+        self.0.record(REMOTE.of(name)).update_text(replace).await.map(|_| is_new)
     }
 
     /// One remote.
     pub async fn get(self, name: &str) -> Result<Remote> {
         check_name("remote", name)?;
-        let text = self.0.key_value(&format!("{KEY_PREFIX}{name}")).await?;
+        let text = self.0.record(REMOTE.of(name)).text().await?;
         let text =
             text.ok_or_else(|| Error::not_found(format!("remote `{name}` does not exist; see `ika remote ls`")))?;
         // The parser's message could quote a secret.
@@ -281,8 +281,7 @@ impl Remotes<'_> {
 
     /// The names of all remotes.
     pub async fn names(self) -> Result<Vec<String>> {
-        let keys: Vec<String> = self.0.command_as("config-key ls", CommandArguments::new()).await?;
-        Ok(keys.iter().filter_map(|key| key.strip_prefix(KEY_PREFIX)).map(str::to_owned).collect())
+        self.0.record_names(REMOTE).await
     }
 
     /// All remotes, except those whose records are invalid. No backup can use those.
@@ -314,7 +313,7 @@ impl Remotes<'_> {
             }
         }
         s3::replication::follow_remote(self.0, name, None).await?;
-        self.0.command_line(&["config-key", "rm", &format!("{KEY_PREFIX}{name}")], "").await.map(drop)
+        self.0.record(REMOTE.of(name)).remove().await
     }
 }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use backup_repository::{Id, Repository};
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorKind, Result, records::BACKUP_STATUS};
 use jobs::State;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -21,7 +21,6 @@ use types::{JOBS_POOL, Release};
 
 use crate::{Backup, Catalog, Remotes, Schedule, Source, limit_to_last_syncs, saver::to_json};
 
-pub(crate) const STATUS_KEY: &str = "backup/status";
 /// The names of each list in the monitors' value, and in the line.
 const NAMES_STORED_MAX: usize = 50;
 const NAMES_SHOWN_MAX: usize = 3;
@@ -101,7 +100,7 @@ async fn read_newest(cluster: &Cluster, schedules: &[Schedule]) -> Result<Option
     Ok(all)
 }
 
-/// The value of [`STATUS_KEY`]. It has times and no ages, so it changes only with the facts.
+/// The value of [`BACKUP_STATUS`]. It has times and no ages, so it changes only with the facts.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Published {
     sources: usize,
@@ -204,9 +203,7 @@ pub struct Status {
 impl Status {
     /// `None` without a schedule. Asks only the monitors.
     pub async fn read(cluster: &Cluster) -> Result<Option<Self>> {
-        let Some(text) = cluster.key_value(STATUS_KEY).await? else { return Ok(None) };
-        let published: Published = serde_json::from_str(&text)
-            .map_err(|error| Error::damaged(format!("the config-key {STATUS_KEY} is invalid: {error}")))?;
+        let Some(published) = cluster.record(BACKUP_STATUS).get::<Published>().await? else { return Ok(None) };
         let summary = published.summary(cluster.time().await?.now_ms());
         let Published { sources, backed_up, missing, oldest_ms, verified_ms, failing, paused } = published;
         let is_whole = backed_up == Some(sources) && failing.is_empty() && paused.is_empty();

@@ -2,11 +2,11 @@
 
 use std::{sync::Arc, time::Duration};
 
-use client::Result;
+use client::{Result, records::S3_INLINE_LIMIT};
 use futures::future::BoxFuture;
 use s3_store::Storage;
 use s3_workers::{Progress, Worker};
-use types::{Release, config_keys::S3_INLINE_LIMIT};
+use types::Release;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
@@ -26,10 +26,7 @@ impl InlineLimitReporter {
         if self.reported == Some(is_reached) || !cluster.map().daemons_support(Release::FIFTH) {
             return Ok(());
         }
-        if cluster.key_value(S3_INLINE_LIMIT).await?.is_some() != is_reached {
-            let (verb, value) = if is_reached { ("set", "reached") } else { ("rm", "") };
-            cluster.command_line(&["config-key", verb, S3_INLINE_LIMIT], value).await?;
-        }
+        cluster.record(S3_INLINE_LIMIT).publish(is_reached.then(|| "reached".to_owned())).await?;
         self.reported = Some(is_reached);
         Ok(())
     }

@@ -16,21 +16,21 @@ use bytes::Bytes;
 use client::{
     Cluster, Error, Result,
     classes::s3_index::{decode, encode},
+    records::S3_ROOT_SECRET,
 };
 use s3_store::users::{GivenKey, UserKey, random_bytes};
 use types::Release;
 
 use crate::Administration;
 
-/// The config-key. Its value is the reference, the access key and the secret, on three lines.
-const SECRET_KEY: &str = "s3/root-secret";
 /// Begins a reference. An earlier program shows the reference as the secret.
 const REFERENCE: &str = "needs-ika-release-7:";
 
 /// The stored keys and values of each user.
 type Records = BTreeMap<String, BTreeMap<Vec<u8>, Bytes>>;
 
-/// The last value of [`SECRET_KEY`], so that the key keeps working without a quorum.
+/// The last value of [`S3_ROOT_SECRET`], so that the key keeps working without a quorum: the reference, the access key
+/// and the secret, on three lines.
 #[derive(Default)]
 pub(crate) struct RootSecret(Mutex<String>);
 
@@ -43,7 +43,7 @@ impl RootSecret {
         let (head, cached) = (head(&key.secret, &key.access), || self.0.lock().unwrap_or_else(PoisonError::into_inner));
         let mut stored = cached().clone();
         if !stored.starts_with(&head) {
-            let read = Box::pin(cluster.key_value(SECRET_KEY)).await;
+            let read = Box::pin(cluster.record(S3_ROOT_SECRET).text()).await;
             stored = read.map_err(|error| error.context("read the secret of the root key"))?.unwrap_or_default();
             cached().clone_from(&stored);
         }
@@ -65,7 +65,7 @@ impl Administration {
     async fn store_root_secret(&self, key: &UserKey) -> Result<GivenKey> {
         let reference = format!("{REFERENCE}{}", hex::encode(random_bytes::<16>()?));
         let value = head(&reference, &key.access) + &key.secret;
-        self.gateway.storage.cluster.command_line(&["config-key", "set", SECRET_KEY], value).await?;
+        self.gateway.storage.cluster.record(S3_ROOT_SECRET).set_text(value).await?;
         Ok(GivenKey { access: Some(key.access.clone()), secret: Some(reference) })
     }
 
@@ -154,11 +154,11 @@ mod tests {
         let reference = s3.users().key("admin").await.unwrap().unwrap().secret;
         s3.users().add_key("root", given("copy", &reference)).await.unwrap();
         assert_eq!(secret_of("copy").await, None);
-        let stored = cluster.connect().await.unwrap().key_value(SECRET_KEY).await.unwrap();
+        let stored = cluster.connect().await.unwrap().record(S3_ROOT_SECRET).text().await.unwrap();
         assert_eq!(stored, Some(format!("{reference}\nadmin\n{PASSWORD}")));
 
         // As after a rebuild of the monitors.
-        cluster.connect().await.unwrap().command_line(&["config-key", "rm", SECRET_KEY], "").await.unwrap();
+        cluster.connect().await.unwrap().record(S3_ROOT_SECRET).remove().await.unwrap();
         assert_eq!(secret_of("admin").await, None);
         assert!(!open().await.provide_user("root").await.unwrap().1.secret.starts_with(REFERENCE));
     }

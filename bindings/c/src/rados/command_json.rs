@@ -66,9 +66,8 @@ impl Request {
         let words: Vec<&str> =
             self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
         let (verdict, mut status) = (cli_text::verdict_errno(&words, &reply.output), reply.status);
-        // A stored value is the user's data, even if it looks like JSON.
         let value =
-            serde_json::from_slice::<Value>(&reply.output).ok().filter(|_| !words.starts_with(&["config-key", "get"]));
+            serde_json::from_slice::<Value>(&reply.output).ok().filter(|_| !cli_text::verdict::is_user_data(&words));
         let output = match (value, self.format) {
             (None, _) | (_, Format::Json) => reply.output.into(),
             (Some(value), Format::JsonPretty) => format!("{value:#}\n").into(),

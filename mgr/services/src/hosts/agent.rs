@@ -16,6 +16,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
+use client::records::{DISK_OPERATIONS, DISK_REQUEST};
 use local::hosts::{self, AgentConnection};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
@@ -129,7 +130,7 @@ impl Agent<'_> {
         self.report(connection, clock.now().now_ms()).await?;
         let is_current = |request: &Request| clock.now().latest_ms() < request.expires_ms;
         let is_new = |request: &Request| self.operations.lock().iter().all(|operation| operation.id != request.id);
-        let Some(request) = Request::load(cluster, host).await?.filter(is_current).filter(is_new) else {
+        let Some(request) = cluster.record(DISK_REQUEST.of(host)).get().await?.filter(is_current).filter(is_new) else {
             return Ok(());
         };
         self.operations.add(Operation::new(&request, clock.now().now_ms()));
@@ -154,7 +155,7 @@ impl Agent<'_> {
         let started_ms = operations.last().map_or(0, |operation| operation.started_ms);
         let is_due = now_ms.abs_diff(self.stored_ms) >= (now_ms.abs_diff(started_ms) / 2).min(PROGRESS_INTERVAL_MAX_MS);
         if states(&operations) != states(stored) || (operations != stored && is_due) {
-            Operation::store_all(&connection.cluster, &connection.host, &operations).await?;
+            connection.cluster.record(DISK_OPERATIONS.of(&connection.host)).set(&serde_json::json!(operations)).await?;
             (self.stored, self.stored_ms) = (Some(operations), now_ms);
         }
         Ok(())

@@ -7,8 +7,8 @@
 //!
 //! Like the other records of hosts, they have the version in `host-planner/cluster`, and readers ignore unknown fields.
 
-use client::{Cluster, Error, Result};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use client::{Cluster, Result, records::DISK_OPERATIONS};
+use serde::{Deserialize, Serialize};
 use types::OsdId;
 
 /// With the two limits below, this keeps the record under the 64 KiB of a `config-key` value.
@@ -81,40 +81,13 @@ pub(super) struct Operation {
     pub output: Vec<String>,
 }
 
-async fn load<T: DeserializeOwned>(cluster: &Cluster, key: &str) -> Result<Option<T>> {
-    let parsed = cluster.key_value(key).await?.map(|text| serde_json::from_str(&text)).transpose();
-    parsed.map_err(|error| Error::damaged(format!("invalid config-key {key}: {error}")))
-}
-
-impl Request {
-    fn key(host: &str) -> String {
-        format!("host/{host}/disk-request")
-    }
-
-    pub async fn load(cluster: &Cluster, host: &str) -> Result<Option<Self>> {
-        load(cluster, &Self::key(host)).await
-    }
-
-    pub async fn store(&self, cluster: &Cluster, host: &str) -> Result<()> {
-        cluster.set_key_value(&Self::key(host), serde_json::json!(self).to_string()).await
-    }
-}
-
 fn shortened(line: &str) -> String {
     line[..line.floor_char_boundary(LINE_BYTES_MAX)].replace(char::is_control, " ")
 }
 
 impl Operation {
-    fn key(host: &str) -> String {
-        format!("host/{host}/disk-operations")
-    }
-
     pub async fn load_all(cluster: &Cluster, host: &str) -> Result<Vec<Self>> {
-        Ok(load(cluster, &Self::key(host)).await?.unwrap_or_default())
-    }
-
-    pub async fn store_all(cluster: &Cluster, host: &str, operations: &[Self]) -> Result<()> {
-        cluster.set_key_value(&Self::key(host), serde_json::json!(operations).to_string()).await
+        Ok(cluster.record(DISK_OPERATIONS.of(host)).get().await?.unwrap_or_default())
     }
 
     pub fn new(request: &Request, started_ms: u64) -> Self {

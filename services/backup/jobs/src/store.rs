@@ -5,8 +5,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use client::{ClientId, Cluster, CommandArguments, Comparison, Error, ErrorKind, Object, Result};
-use protection::records::{DEADLINES_KEY, Deadline};
+use client::{
+    ClientId, Cluster, CommandArguments, Comparison, Error, ErrorKind, Object, Result,
+    records::{HOST_STATUS, JOB_DEADLINES},
+};
+use protection::records::Deadline;
 use serde_json::{Value, json};
 use types::{JOBS_POOL, Release};
 
@@ -72,9 +75,8 @@ impl Jobs {
     /// Whether a worker is known to run, or the cluster has managed hosts, which start one.
     pub async fn has_worker(&self) -> bool {
         let versions = self.cluster.command_as::<Value>("versions", CommandArguments::new()).await;
-        let keys = self.cluster.command_as::<Vec<String>>("config-key ls", CommandArguments::new()).await;
         versions.is_ok_and(|versions| versions.get("job").is_some())
-            || keys.is_ok_and(|keys| keys.iter().any(|key| key.starts_with("host/") && key.ends_with("/status")))
+            || self.cluster.record_names(HOST_STATUS).await.is_ok_and(|hosts| !hosts.is_empty())
     }
 
     /// Fails with `NotFound` before the first job.
@@ -266,9 +268,7 @@ impl Jobs {
         deadlines.sort();
         let entry = |(overdue_ms, job, cause)| json!(Deadline::new(job, overdue_ms, cause));
         let text = deadlines.into_iter().take(DEADLINES_MAX).map(entry).collect::<Value>().to_string();
-        if self.cluster.key_value(DEADLINES_KEY).await?.as_deref().unwrap_or("[]") != text {
-            self.cluster.command_line(&["config-key", "set", DEADLINES_KEY], text).await?;
-        }
-        Ok(())
+        let replace = |old: Option<&str>| Ok((old.is_some() || text != "[]").then(|| text.clone()));
+        self.cluster.record(JOB_DEADLINES).update_text(replace).await.map(drop)
     }
 }

@@ -6,7 +6,11 @@ use std::{
 };
 
 use async_trait::async_trait;
-use client::{ClientId, Cluster, Config, Error, ErrorCode, ErrorKind, Options, Result, mds::FsMap};
+use client::{
+    ClientId, Cluster, Config, Error, ErrorCode, ErrorKind, Options, Result,
+    mds::FsMap,
+    records::{Key, MIRROR_CLIENT},
+};
 use futures::future::LocalBoxFuture;
 use jobs::{Event, Job, Jobs, Kind, Run, State};
 use mirror_state::Replica;
@@ -121,21 +125,21 @@ pub(crate) struct Checkpoint {
 
 /// The remote's config-key with the client id of a job's last run. A remote that returns to an earlier state issues
 /// its client ids again, and the key returns with it.
-fn client_key(cluster: ClusterId, job: &str) -> String {
-    format!("backup/mirror-client/{cluster}/{job}")
+fn client_key(cluster: ClusterId, job: &str) -> Key {
+    MIRROR_CLIENT.of(cluster).join(job)
 }
 
 impl Checkpoint {
     /// Fences the run that may still have requests in flight at `peer`, and takes its place.
-    pub async fn take_over(&mut self, peer: &Cluster, key: &str) -> Result<()> {
-        let (cluster, own) = (peer.map().cluster, peer.client_id().0);
+    pub async fn take_over(&mut self, peer: &Cluster, key: &Key) -> Result<()> {
+        let (cluster, own, record) = (peer.map().cluster, peer.client_id().0, peer.record(key.clone()));
         if let Some((_, predecessor)) = self.peer.filter(|(used, _)| *used == cluster)
-            && (!self.is_peer_recorded || peer.key_value(key).await? == Some(predecessor.to_string()))
+            && (!self.is_peer_recorded || record.text().await? == Some(predecessor.to_string()))
         {
             peer.blocklist(ClientId(predecessor)).await?;
         }
         // A promotion's last sync must also work if the remote's monitors have no room for the key.
-        self.is_peer_recorded = match peer.set_key_value(key, own.to_string()).await {
+        self.is_peer_recorded = match record.set(&own).await {
             Err(error) if error.kind == ErrorKind::Full => false,
             outcome => outcome.map(|()| true)?,
         };

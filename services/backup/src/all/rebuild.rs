@@ -4,7 +4,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use block::Images;
-use client::{Cluster, Error, ErrorKind, Result, mds::FsMap};
+use client::{
+    Cluster, Error, ErrorKind, Result,
+    mds::FsMap,
+    records::{OTHER, REMOTE},
+};
 use jobs::{Jobs, Kind};
 use s3::Administration;
 
@@ -102,16 +106,15 @@ impl Rebuild<'_> {
 
     /// The dashboard's sign-ins replace those of the new cluster. Other keys that exist stay.
     async fn set_key(&self, key: &str, value: &str, source: &Remote) -> Result<()> {
-        if !key.starts_with("mgr/dashboard/") && self.cluster.key_value(key).await?.is_some() {
+        let record = self.cluster.record(OTHER.of(key));
+        if !key.starts_with("mgr/dashboard/") && record.exists().await? {
             return Ok(());
         }
-        let moved = key.strip_prefix("remote/").and_then(|name| Some((name, source.in_place_of(value)?)));
+        let moved = REMOTE.name_in(key).and_then(|name| Some((name, source.in_place_of(value)?)));
         if let Some((name, _)) = &moved {
             self.log.note(&format!("the remote {name} now has the location {}", source.location()));
         }
-        let value = moved.map_or_else(|| value.as_bytes().to_vec(), |(_, record)| record);
-        // As input and not as an argument, which the monitors may log.
-        self.cluster.command_line(&["config-key", "set", key], value).await.map(drop)
+        record.set_text(moved.map_or_else(|| value.as_bytes().to_vec(), |(_, moved)| moved)).await
     }
 
     /// A pool that exists keeps its kind and its redundancy.

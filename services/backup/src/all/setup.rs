@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use client::{Cluster, CommandArguments, Error, ErrorKind, Object, Result, mds::FsMap};
+use client::{
+    Cluster, CommandArguments, Error, ErrorKind, Object, Result,
+    mds::FsMap,
+    records::{OTHER, kind_of},
+};
 use jobs::{Definition, Jobs, State};
-use protection::records::DESTINATION_PREFIX;
 use replies::{auth::Entities, config::Setting, fs::NfsExport};
 use s3::{Administration, Destination};
 use serde::{Deserialize, Serialize};
@@ -17,16 +20,6 @@ use super::{
 };
 use crate::Source;
 
-/// The beginnings of the saved keys of the monitors' key-value store.
-const KEY_PREFIXES: [&str; 7] = [
-    "remote/",
-    "server/",
-    "mgr/dashboard/password",
-    "mgr/dashboard/role/",
-    "mgr/dashboard/oidc",
-    "mgr/balancer/",
-    DESTINATION_PREFIX,
-];
 /// The beginnings of the entities that belong to hosts, their daemons and NFS exports.
 const HOST_ENTITIES: [&str; 7] =
     ["client.host.", "client.s3.", "client.job.", "client.nbd.", "client.nfs.", "client.nfs-export.", "client.join-"];
@@ -266,10 +259,10 @@ async fn nfs_exports(cluster: &Cluster) -> Result<Vec<ExportSetup>> {
 }
 
 async fn keys(cluster: &Cluster) -> Result<BTreeMap<String, String>> {
-    let names: Vec<String> = cluster.command_as("config-key ls", CommandArguments::new()).await?;
     let mut keys = BTreeMap::new();
-    for name in names.into_iter().filter(|name| KEY_PREFIXES.iter().any(|prefix| name.starts_with(prefix))) {
-        keys.extend(cluster.key_value(&name).await?.map(|value| (name, value)));
+    // A list would omit the secrets that this client may not read, and the backup must fail instead.
+    for name in cluster.record_names(OTHER).await?.into_iter().filter(|name| kind_of(name).is_backed_up) {
+        keys.extend(cluster.record(OTHER.of(&name)).text().await?.map(|value| (name, value)));
     }
     Ok(keys)
 }

@@ -6,26 +6,19 @@
 use std::collections::BTreeSet;
 
 use backup_repository::Id;
-use client::{Cluster, CommandArguments, ErrorKind, Pool, Result};
-
-fn prefix(repository: Id) -> String {
-    format!("backup/base/{}/", repository.short())
-}
+use client::{Cluster, ErrorKind, Pool, Record, Result, records::BACKUP_BASE};
 
 /// The mark of one pool for one repository. A client that may not use it reads every object in each backup.
-pub(super) struct Mark<'a> {
-    cluster: &'a Cluster,
-    key: String,
-}
+pub(super) struct Mark<'a>(Record<'a>);
 
 impl<'a> Mark<'a> {
     pub fn new(pool: &'a Pool, repository: Id) -> Self {
-        Self { cluster: pool.cluster(), key: format!("{}{}", prefix(repository), pool.id().0) }
+        Self(pool.cluster().record(BACKUP_BASE.of(repository.short()).join(pool.id().0)))
     }
 
     /// A word that is no token matches no backup.
     pub async fn tokens(&self) -> Result<Vec<u64>> {
-        let text = match self.cluster.key_value(&self.key).await {
+        let text = match self.0.text().await {
             Err(error) if error.kind == ErrorKind::Denied => None,
             text => text?,
         };
@@ -35,9 +28,9 @@ impl<'a> Mark<'a> {
     /// The base stays valid in case the new backup gets no manifest.
     pub async fn set(&self, token: u64, base: Option<u64>) -> Result<()> {
         let words: Vec<String> = [token].into_iter().chain(base).map(|token| format!("{token:016x}")).collect();
-        match self.cluster.set_key_value(&self.key, words.join(" ")).await {
+        match self.0.set_text(words.join(" ")).await {
             Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::Full) => {
-                tracing::warn!(%error, key = self.key, "cannot set a config-key; the next backup reads more objects");
+                tracing::warn!(%error, "cannot set a config-key below `backup/base/`; the next backup reads more objects");
                 Ok(())
             }
             outcome => outcome,
@@ -47,9 +40,9 @@ impl<'a> Mark<'a> {
 
 /// Removes the marks that backups into these repositories have left.
 pub(crate) async fn remove_marks(cluster: &Cluster, repositories: &BTreeSet<Id>) -> Result<()> {
-    let keys: Vec<String> = cluster.command_as("config-key ls", CommandArguments::new()).await?;
-    for key in keys.iter().filter(|key| repositories.iter().any(|id| key.starts_with(&prefix(*id)))) {
-        cluster.command_line(&["config-key", "rm", key], "").await?;
+    let is_left = |name: &&String| repositories.iter().any(|id| name.starts_with(&format!("{}/", id.short())));
+    for name in cluster.record_names(BACKUP_BASE).await?.iter().filter(is_left) {
+        cluster.record(BACKUP_BASE.of(name)).remove().await?;
     }
     Ok(())
 }

@@ -193,7 +193,7 @@ fn a_run_fences_its_predecessor_but_no_client_that_has_got_the_same_id() {
     in_new_runtime(async {
         let runs = [daemons.connect().await?, daemons.connect().await?];
         for run in &runs {
-            checkpoint.take_over(run, "client").await?;
+            checkpoint.take_over(run, &client::records::MIRROR_CLIENT.of("test")).await?;
         }
         let refusal = runs[0].pool("vms").await?.object("late").write_full("write").await;
         assert_eq!(refusal.unwrap_err().kind, ErrorKind::Denied);
@@ -203,7 +203,7 @@ fn a_run_fences_its_predecessor_but_no_client_that_has_got_the_same_id() {
         daemons.revert(&machine).await?;
         let run = daemons.connect().await?;
         let (_, predecessor) = checkpoint.peer.unwrap();
-        checkpoint.take_over(&run, "client").await?;
+        checkpoint.take_over(&run, &client::records::MIRROR_CLIENT.of("test")).await?;
         assert!(!run.refresh_map().await?.is_blocklisted(client::ClientId(predecessor)));
         Ok(())
     });

@@ -8,10 +8,12 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use client::{Cluster, Error, ErrorKind, Object, Result};
+use client::{
+    Cluster, Error, ErrorKind, Object, Result,
+    records::{Key, S3_MASTER_KEY},
+};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use types::config_keys::S3_MASTER_KEY_PREFIX;
 
 use super::{
     DEFAULT_KEY,
@@ -61,8 +63,12 @@ pub struct Keys {
     master: Mutex<Option<(u64, Secret)>>,
 }
 
+fn master_record(id: u64) -> Key {
+    S3_MASTER_KEY.of(format!("{id:016x}"))
+}
+
 fn master_name(id: u64) -> String {
-    format!("{S3_MASTER_KEY_PREFIX}{id:016x}")
+    master_record(id).to_string()
 }
 
 /// The name in a key id, which may also be an alias or an ARN.
@@ -90,9 +96,10 @@ impl Keys {
     }
 
     async fn stored_master(&self, id: u64) -> Result<bytes::Bytes> {
-        let name = master_name(id);
-        let reply = self.cluster.command_line(&["config-key", "get", &name], "").await;
-        Ok(reply.map_err(|error| error.context(format_args!("read the master key `{name}`")))?.output)
+        let (name, stored) = (master_name(id), self.cluster.record(master_record(id)).bytes().await);
+        let stored =
+            stored.and_then(|value| value.ok_or_else(|| Error::not_found(format!("key `{name}` does not exist"))));
+        stored.map_err(|error| error.context(format_args!("read the master key `{name}`")))
     }
 
     /// The key of Vault that encrypts the master key, if any.
@@ -237,8 +244,7 @@ impl Keys {
                 Some(vault) => self.seal(vault, &new_key).await?,
                 None => hex::encode(new_key.0),
             };
-            // As input and not as an argument, which the monitors may log.
-            self.cluster.command_line(&["config-key", "set", &master_name(new)], value).await?;
+            self.cluster.record(master_record(new)).set_text(value).await?;
             let rewrap = |keyring: &mut Keyring| {
                 if keyring.master != old {
                     return keyring.master.ok_or_else(|| Error::damaged("the keyring has lost its master key"));
@@ -253,14 +259,7 @@ impl Keys {
             };
             let current = self.keyring.change(rewrap).await?;
             if let Some(unused) = if current == new { old } else { Some(new) } {
-                let name = master_name(unused);
-                match self.cluster.command_line(&["config-key", "rm", &name, "--force"], "").await {
-                    // Monitors before release 4 do not guard master keys, and do not know the flag.
-                    Err(error) if error.kind == ErrorKind::Invalid => {
-                        self.cluster.command_line(&["config-key", "rm", &name], "").await?
-                    }
-                    removed => removed?,
-                };
+                self.cluster.record(master_record(unused)).force_removal().await?;
             }
             Ok(current)
         })

@@ -5,7 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use client::{Cluster, CommandArguments, Error, Result};
+use client::{
+    Cluster, Error, Result,
+    records::{REMOTE, S3_REMOTE},
+};
 use s3_http::{
     outbound::Url,
     s3_client::{Credentials, REGION_DEFAULT, S3Client},
@@ -13,8 +16,6 @@ use s3_http::{
 use s3_store::{Storage, replication::Destination};
 use serde::{Deserialize, Serialize};
 
-const REMOTE_PREFIX: &str = "remote/";
-const ALLOWED_PREFIX: &str = "s3/remote/";
 const VERSION: u32 = 1;
 
 /// The fields of a remote's record that reach its server.
@@ -89,56 +90,60 @@ impl Access {
     }
 }
 
-async fn load(cluster: &Cluster, name: &str) -> Result<Option<Allowed>> {
-    let Some(text) = cluster.key_value(&format!("{ALLOWED_PREFIX}{name}")).await? else { return Ok(None) };
-    let allowed = serde_json::from_str::<Allowed>(&text).ok().filter(|allowed| allowed.access.version == VERSION);
-    let invalid = || Error::damaged(format!("the config-key {ALLOWED_PREFIX}{name} is invalid, or of a later release"));
-    allowed.map(Some).ok_or_else(invalid)
+fn known(name: &str, stored: Option<Allowed>) -> Result<Option<Allowed>> {
+    if stored.as_ref().is_some_and(|allowed| allowed.access.version != VERSION) {
+        return Err(Error::damaged(format!(
+            "the config-key {} is invalid, or of a later release",
+            &*S3_REMOTE.of(name)
+        )));
+    }
+    Ok(stored)
 }
 
-async fn store(cluster: &Cluster, name: &str, allowed: &Allowed) -> Result<()> {
-    let key = format!("{ALLOWED_PREFIX}{name}");
-    if allowed.users.is_empty() {
-        return cluster.command_line(&["config-key", "rm", &key], "").await.map(drop);
-    }
-    let text = serde_json::to_string(allowed).map_err(|error| Error::internal(error.to_string()))?;
-    // As input and not as an argument, which the monitors may log.
-    cluster.command_line(&["config-key", "set", &key], text).await.map(drop)
+async fn load(cluster: &Cluster, name: &str) -> Result<Option<Allowed>> {
+    known(name, cluster.record(S3_REMOTE.of(name)).get().await?)
 }
 
 pub async fn allow(storage: &Storage, name: &str, user: &str) -> Result<()> {
     storage.require_replication().await?;
     let (cluster, created_ms) = (&storage.cluster, storage.users.user(user).await?.created_ms);
-    let record = cluster.key_value(&format!("{REMOTE_PREFIX}{name}")).await?;
+    let record = cluster.record(REMOTE.of(name)).text().await?;
     let record =
         record.ok_or_else(|| Error::not_found(format!("remote `{name}` does not exist; see `ika remote ls`")))?;
-    let mut users = load(cluster, name).await?.map(|allowed| allowed.users).unwrap_or_default();
-    users.insert(user.to_owned(), created_ms);
-    store(cluster, name, &Allowed { access: Access::of_remote(&record)?, users }).await
+    let add = |stored| {
+        let mut users = known(name, stored)?.map(|allowed| allowed.users).unwrap_or_default();
+        users.insert(user.to_owned(), created_ms);
+        Ok(Some(Allowed { access: Access::of_remote(&record)?, users }))
+    };
+    cluster.record(S3_REMOTE.of(name)).update(add).await.map(drop)
 }
 
 pub async fn revoke(cluster: &Cluster, name: &str, user: &str) -> Result<()> {
-    let allowed = load(cluster, name).await?.filter(|allowed| allowed.users.contains_key(user));
-    let mut allowed =
-        allowed.ok_or_else(|| Error::not_found(format!("remote `{name}` is not allowed for `{user}`")))?;
-    allowed.users.remove(user);
-    store(cluster, name, &allowed).await
+    let remove = |stored| {
+        let allowed = known(name, stored)?.and_then(|mut allowed| allowed.users.remove(user).map(|_| allowed));
+        let allowed =
+            allowed.ok_or_else(|| Error::not_found(format!("remote `{name}` is not allowed for `{user}`")))?;
+        Ok(Some(allowed).filter(|allowed| !allowed.users.is_empty()))
+    };
+    cluster.record(S3_REMOTE.of(name)).update(remove).await.map(drop)
 }
 
 /// Call before the record of a remote is replaced, or removed if `record` is `None`. If the remote is allowed for
 /// replication, this gives the gateways its new location and key, or refuses the change.
 pub async fn follow_remote(cluster: &Cluster, name: &str, record: Option<&str>) -> Result<()> {
-    let Some(Allowed { users, .. }) = load(cluster, name).await? else { return Ok(()) };
     let in_use = format!("buckets may replicate to the remote `{name}`; see `ika s3 replication remotes`");
-    let access = Access::of_remote(record.ok_or_else(|| Error::exists(&in_use))?);
-    store(cluster, name, &Allowed { access: access.map_err(|error| error.context(&in_use))?, users }).await
+    let follow = |stored| {
+        let Some(Allowed { users, .. }) = known(name, stored)? else { return Ok(None) };
+        let access = Access::of_remote(record.ok_or_else(|| Error::exists(&in_use))?);
+        Ok(Some(Allowed { access: access.map_err(|error| error.context(&in_use))?, users }))
+    };
+    cluster.record(S3_REMOTE.of(name)).update(follow).await.map(drop)
 }
 
 /// The remotes that are allowed for some user.
 pub async fn allowed_remotes(cluster: &Cluster) -> Result<Vec<AllowedRemote>> {
-    let (keys, mut remotes): (Vec<String>, _) =
-        (cluster.command_as("config-key ls", CommandArguments::new()).await?, Vec::new());
-    for name in keys.iter().filter_map(|key| key.strip_prefix(ALLOWED_PREFIX)) {
+    let mut remotes = Vec::new();
+    for name in &cluster.record_names(S3_REMOTE).await? {
         remotes.extend(load(cluster, name).await?.map(|Allowed { access, users }| AllowedRemote {
             name: name.to_owned(),
             location: access.location,
