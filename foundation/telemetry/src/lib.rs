@@ -13,6 +13,7 @@ pub mod crash;
 pub mod logging;
 mod metrics;
 mod process;
+pub mod supervisor;
 
 pub use metrics::{Counter, CounterBy, Gauge, Histogram, MetricRegistry, exponential_buckets};
 pub use process::ProcessStatistics;

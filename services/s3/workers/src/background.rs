@@ -14,6 +14,7 @@ use s3_store::{
 use telemetry::{Counter, CounterBy, Gauge, MetricRegistry, clock::boot_clock_now};
 
 use crate::{
+    Progress, Worker,
     data_check::DataCheckWorker,
     delivery::{DELIVERIES_AT_ONCE, Servers, deliver},
     destinations::Destinations,
@@ -25,7 +26,6 @@ use crate::{
     replication::{ReplicationWorker, Replicator, status::StatusWorker},
     usage::UsageWorker,
     vault::TokenWorker,
-    worker::{Progress, Worker},
 };
 
 /// How often the records of other gateways are read, and legacy buckets are converted if that has become possible.
@@ -112,7 +112,7 @@ impl Background {
             Box::new(EarlyGarbageWorker(Arc::clone(self))),
             Box::new(UsageWorker::new(Arc::clone(storage))),
             Box::new(DataCheckWorker::new(Arc::clone(storage), self.actor)),
-            Box::new(TokenWorker(Arc::clone(storage))),
+            Box::new(TokenWorker::new(Arc::clone(storage))),
         ]
     }
 

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use client::{ErrorKind, Result, classes::s3_index::Tag};
+use client::{ErrorKind, Result, classes::s3_index::Tag, records::S3_MISSING_DATA};
 use futures::future::BoxFuture;
 use s3_store::{
     Storage,
@@ -14,11 +14,11 @@ use s3_store::{
 };
 use serde::{Deserialize, Serialize};
 use telemetry::clock::boot_clock_now;
-use types::{Release, config_keys::S3_MISSING_DATA};
+use types::Release;
 
 use crate::{
+    Progress, Worker,
     check::{Repairs, check_versions},
-    worker::{Progress, Worker},
 };
 
 /// The time between two rounds. While a bucket is damaged it is one day, so that health follows the remedy.
@@ -79,11 +79,7 @@ fn record_of(storage: &Storage) -> Shared<Record> {
 /// Gives the monitors the record's total. Names stay out of health, which every key may read.
 async fn publish(storage: &Storage, record: &Record) -> Result<()> {
     let total = Some(record.damaged.values().sum::<u64>()).filter(|total| *total > 0).map(|total| total.to_string());
-    if storage.cluster.key_value(S3_MISSING_DATA).await? != total {
-        let verb = if total.is_some() { "set" } else { "rm" };
-        storage.cluster.command_line(&["config-key", verb, S3_MISSING_DATA], total.unwrap_or_default()).await?;
-    }
-    Ok(())
+    storage.cluster.record(S3_MISSING_DATA).publish(total).await
 }
 
 /// Records the result of an operator's check of a whole bucket, so that health follows at once.

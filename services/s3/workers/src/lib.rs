@@ -22,7 +22,6 @@ pub mod replication;
 mod tests;
 mod usage;
 mod vault;
-mod worker;
 
 pub use background::Background;
 pub use check::{BucketCheck, DamagedVersion, Repairs, check_bucket};
@@ -30,5 +29,5 @@ pub use delivery::Delivery;
 pub use destinations::{Destination, Destinations, Purpose};
 pub use orphan_scan::Swept;
 pub use relocation::{Relocated, begin_upload, follow_storage_class, gather_in_pool};
+pub use telemetry::supervisor::{Progress, Status, Statuses, Supervisor, Worker};
 pub use vault::Vault;
-pub use worker::{Progress, Status, Statuses, Supervisor, Worker};

@@ -8,7 +8,7 @@ use s3_store::Storage;
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-use crate::worker::{Progress, Worker};
+use crate::{Progress, Worker};
 
 /// How long the conversion must have been permitted. An older gateway that is only restarting returns in that time.
 const QUIET_TIME: Duration = Duration::from_secs(30);

@@ -11,7 +11,7 @@ use s3_store::{
 };
 use tokio::task::JoinSet;
 
-use crate::worker::{Progress, SHUTDOWN_GRACE, Worker};
+use crate::{Progress, Worker};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -66,7 +66,8 @@ impl<C: Send + Sync + 'static> Worker for QueueWorker<C> {
     /// A task that fails or is cancelled now stays in the queue.
     fn finish(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            within(SHUTDOWN_GRACE, async { while self.running.join_next().await.is_some() {} }).await;
+            within(telemetry::supervisor::SHUTDOWN_GRACE, async { while self.running.join_next().await.is_some() {} })
+                .await;
             self.running.shutdown().await;
         })
     }

@@ -26,7 +26,7 @@ use telemetry::{Counter, CounterBy, MetricRegistry, clock::boot_clock_now};
 use tokio::task::{Id, JoinSet};
 use types::Time;
 
-use crate::worker::{Progress, Worker};
+use crate::{Progress, Worker};
 
 const STREAMS_AT_ONCE: usize = 32;
 /// How soon a gateway notices its own changes.

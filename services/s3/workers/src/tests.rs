@@ -195,6 +195,26 @@ async fn requests_cost_the_same_in_few_and_many_leaves() {
 }
 
 #[tokio::test]
+async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts() {
+    let rig = Rig::start().await;
+    let (storage, other) = (rig.gateway("a").await, rig.gateway("b").await);
+    let bucket = create(&storage, "bucket", false).await;
+    let stores = [storage.store(&bucket).await.unwrap(), other.store(&bucket).await.unwrap()];
+    let id = upload(&stores[0], "key", 0).await.id;
+    let (mut calls, mut costs) = (call_counter(&storage), Vec::new());
+    // The last part replaces one that the guess of gateway `b` does not know.
+    for (gateway, number) in [(0, 1), (0, 2), (0, 3), (1, 4), (0, 5), (0, 6), (1, 1)] {
+        let (written, part) = write_data(&stores[gateway], "key", Some((id, number))).await;
+        stores[gateway].put_part("key", id, &Part { modified_ms: 1, ..part }, &Silent).await.unwrap();
+        written.committed();
+        costs.push(calls());
+    }
+    assert_eq!(costs[..6], [3, 1, 1, 0, 4, 3]);
+    assert_eq!(stores[0].upload("key", id).await.unwrap().unwrap().size, 6 * 4);
+    assert_eq!(stores[0].parts("key", id, 0, 100).await.unwrap().0.len(), 6);
+}
+
+#[tokio::test]
 async fn a_series_of_overwrites_reads_first_until_a_key_is_new() {
     let rig = Rig::start().await;
     let storage = rig.gateway("a").await;

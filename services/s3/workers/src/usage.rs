@@ -11,7 +11,7 @@ use s3_store::{Storage, lifecycle::rules::Clock, usage::Usage};
 use telemetry::clock::boot_clock_now;
 use types::{Release, Time};
 
-use crate::worker::{Progress, Worker};
+use crate::{Progress, Worker};
 
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Buckets whose records share one write.

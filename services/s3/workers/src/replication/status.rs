@@ -6,9 +6,9 @@ use std::{
     time::Duration,
 };
 
-use client::{ErrorKind, Result};
+use client::{ErrorKind, Result, records::S3_REPLICATION};
 use futures::future::BoxFuture;
-use protection::records::{Deadline, REPLICATION_KEY};
+use protection::records::Deadline;
 use s3_store::{
     Storage,
     replication::backlog::{Failure, Stream, add_lags},
@@ -16,7 +16,7 @@ use s3_store::{
 use serde_json::{Value, json};
 use telemetry::{Gauge, MetricRegistry};
 
-use crate::worker::{Progress, Worker};
+use crate::{Progress, Worker};
 
 /// Entries of one backlog above which it turns into a scan.
 const BACKLOG_ENTRIES_MAX: usize = 20_000;
@@ -152,10 +152,8 @@ impl StatusWorker {
         };
         let (cluster, problems) = (&self.storage.cluster, statuses.iter().filter_map(entry));
         let text = problems.take(PROBLEMS_MAX).collect::<Value>().to_string();
-        if cluster.key_value(REPLICATION_KEY).await?.as_deref().unwrap_or("[]") != text {
-            cluster.command_line(&["config-key", "set", REPLICATION_KEY], text).await?;
-        }
-        Ok(())
+        let replace = |old: Option<&str>| Ok((old.is_some() || text != "[]").then(|| text.clone()));
+        cluster.record(S3_REPLICATION).update_text(replace).await.map(drop)
     }
 }
 

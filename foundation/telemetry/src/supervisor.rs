@@ -1,4 +1,6 @@
 //! The interface of background work, and the supervisor that runs it with status, back-off and shutdown.
+//!
+//! A worker that keeps failing raises the health check `BACKGROUND_TASK_FAILING`, as every [`Repeating`] task does.
 
 use std::{
     collections::BTreeMap,
@@ -7,21 +9,24 @@ use std::{
     time::Duration,
 };
 
-use client::{Error, Result};
 use futures::{FutureExt, future::BoxFuture};
-use platform::Repeating;
-use s3_store::{objects::records::random, timers::within};
+use platform::{Repeating, random_number};
 use serde::Serialize;
-use telemetry::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
-use tokio::{sync::watch, task::JoinSet, time::Instant};
-use types::{Backoff, Seed};
+use tokio::{
+    sync::watch,
+    task::JoinSet,
+    time::{Instant, timeout},
+};
+use types::{Backoff, Error, Result, Seed};
+
+use crate::{CounterBy, MetricRegistry, clock::wall_clock_milliseconds};
 
 /// The pause after a first failure. It doubles with each further failure in a row.
 const BACKOFF_MIN: Duration = Duration::from_secs(1);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long a shutdown waits for running work before it cancels the work.
-pub(crate) const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// Idle pauses end at multiples of this period, so that all workers of a gateway share their wake-ups.
+pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
+/// Idle pauses end at multiples of this period, so that all workers of a daemon share their wake-ups.
 const BEAT: Duration = Duration::from_millis(500);
 
 /// When a worker needs its next step.
@@ -51,12 +56,16 @@ pub trait Worker: Send {
     }
 }
 
+/// What `workers` on the admin socket shows of one worker.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Status {
     /// `busy`, `idle`, `backoff`, `done` or `stopped`.
     pub state: &'static str,
+    /// Failed steps since the start.
     pub errors: u64,
+    /// Failed steps since the last success.
     pub consecutive_errors: u32,
+    /// Stays after a success.
     pub last_error: Option<String>,
     /// In milliseconds since 1970.
     pub last_error_ms: Option<u64>,
@@ -74,7 +83,7 @@ impl Status {
             Ok(Progress::TaskFailed(error)) | Err(error) => {
                 (self.errors, self.consecutive_errors) = (self.errors + 1, earlier_errors.saturating_add(1));
                 (self.last_error, self.last_error_ms) = (Some(error.message), Some(wall_clock_milliseconds()));
-                let backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).with_jitter(Seed(random().unwrap_or(0)));
+                let backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX).with_jitter(Seed(random_number().unwrap_or(0)));
                 ("backoff", Some(backoff.pause(doublings)))
             }
         };
@@ -83,7 +92,7 @@ impl Status {
     }
 }
 
-/// The status of each worker of a gateway. Clones share it.
+/// The status of each worker of a daemon. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Statuses {
     by_name: Arc<Mutex<BTreeMap<&'static str, Status>>>,
@@ -91,11 +100,13 @@ pub struct Statuses {
 }
 
 impl Statuses {
+    /// Registers the metric `worker_errors`.
     pub fn new(registry: &MetricRegistry) -> Self {
         let errors = registry.counter_by("worker_errors", "", "worker", "Failed steps of background workers.");
         Self { by_name: Arc::default(), errors }
     }
 
+    /// By the workers' names.
     pub fn list(&self) -> BTreeMap<&'static str, Status> {
         self.by_name.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -113,6 +124,7 @@ pub struct Supervisor {
 }
 
 impl Supervisor {
+    /// Spawns one task for each worker.
     pub fn start(workers: Vec<Box<dyn Worker>>, statuses: &Statuses) -> Self {
         let (running, stop) = watch::channel(());
         let started = Instant::now();
@@ -141,7 +153,7 @@ async fn supervise(mut worker: Box<dyn Worker>, statuses: Statuses, mut stop: wa
         let mut step = AssertUnwindSafe(worker.work()).catch_unwind();
         let outcome = tokio::select! {
             outcome = &mut step => Some(outcome),
-            _ = stop.changed() => within(SHUTDOWN_GRACE, &mut step).await,
+            _ = stop.changed() => timeout(SHUTDOWN_GRACE, &mut step).await.ok(),
         };
         let Some(outcome) = outcome else { break };
         let outcome = outcome.unwrap_or_else(|_| Err(Error::internal("the worker panicked")));
