@@ -10,7 +10,8 @@ use bytes::Bytes;
 use types::{EntityName, Error, ErrorCode, Result, TimeReading};
 
 use crate::{
-    CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, decode_message_reply, encode_message_reply,
+    CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, DigestUpdate, decode_message_reply,
+    encode_message_reply,
 };
 
 /// A request or a report for the monitors. Senders repeat it until a reply arrives, so a repetition must do no harm.
@@ -35,6 +36,8 @@ pub enum ControlMessage {
         /// The operation.
         request: RecordRequest,
     },
+    /// Changes of the active manager's statistics. The reply is `Done`, or `Differs` if the leader lacks their base.
+    Statistics(Box<DigestUpdate>),
 }
 
 /// Raises or withdraws a health check for one subject.
@@ -133,7 +136,7 @@ pub enum MessageReply {
     },
     /// The record was replaced.
     Swapped,
-    /// The record was not replaced, because it has another value.
+    /// Nothing was changed, because the present value is not the one that the sender expects.
     Differs,
     /// The current digest of the watched records.
     Digest(u64),

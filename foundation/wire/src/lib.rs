@@ -12,6 +12,7 @@
 mod client_op;
 mod control;
 mod control_message;
+mod digest_update;
 mod direct_read;
 mod encoding;
 mod faults;
@@ -41,6 +42,8 @@ pub use control::{
 pub use control_message::{
     ConditionReport, ControlCall, ControlMessage, MessageReply, RecordRequest, is_unknown_message, unknown_message,
 };
+#[doc(hidden)]
+pub use digest_update::{DigestScope, DigestUpdate};
 pub use direct_read::{DIRECT_READ_BYTES_MIN, direct_read_of};
 pub use encoding::{
     EncodedMessage, LogBundle, decode_control_reply, decode_control_request, decode_fault_report, decode_history,

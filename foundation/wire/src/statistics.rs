@@ -257,7 +257,7 @@ pub struct ClusterDigest {
     pub pools: Vec<(PoolId, u64, u64)>,
     /// How many PGs are in which state.
     pub pg_states: Vec<(PgStateFlags, u32)>,
-    /// PGs that are not active and clean, at most 1,000 of them.
+    /// PGs that are not active and clean, in ascending order. A beacon carries at most 1,000 of them.
     pub pgs_not_clean: Vec<PgStatistics>,
     /// Per second: client reads, their bytes, writes, their bytes, recovered objects, their bytes.
     pub rates: IoCounters,

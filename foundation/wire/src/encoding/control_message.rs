@@ -7,9 +7,12 @@ use super::{
     control::{decode, encode},
     field::{Listed, UNKNOWN_VARIANT, choice, record},
 };
-use crate::{ConditionReport, ControlMessage, MessageReply, RecordRequest, unknown_message};
+use crate::{ConditionReport, ControlMessage, DigestScope, DigestUpdate, MessageReply, RecordRequest, unknown_message};
 
 record!(ConditionReport { 1 code, 2 subject, 3 detail });
+
+record!(DigestScope { 1 epoch, 2 outdated_pgs });
+record!(DigestUpdate { 1 nonce, 2 sequence, 3 is_first, 4 digest, 5 removed_osds, 6 removed_pgs, 7 scope });
 
 choice!(RecordRequest {
     1 List { 1 patterns, 2 after },
@@ -21,6 +24,7 @@ choice!(ControlMessage {
     1 Forwarded { 1 asker, 2 release, 3 message },
     2 Report(1 report),
     3 Record { 1 id, 2 request },
+    4 Statistics(1 update),
 } check check_forwarded_once);
 
 choice!(MessageReply {
@@ -67,8 +71,10 @@ pub fn decode_message_reply(bytes: &[u8]) -> Result<MessageReply> {
 mod tests {
     use std::time::Duration;
 
+    use types::{BootNonce, Epoch, OsdId, PgId, PoolId};
+
     use super::*;
-    use crate::{CommandId, ControlCall, ControlReply, is_unknown_message};
+    use crate::{ClusterDigest, CommandId, ControlCall, ControlReply, is_unknown_message};
 
     fn hex(bytes: &[u8]) -> String {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -109,6 +115,26 @@ mod tests {
                 "01011a0f0a0408071008120712050a016b1200",
                 "01011a180a040807100812101a0e0a02612f0a0010091880bcc1960b"
             ]
+        );
+    }
+
+    #[test]
+    fn a_digest_update_keeps_its_bytes() {
+        let pg = |seed| PgId { pool: PoolId(1), seed };
+        let message = ControlMessage::Statistics(Box::new(DigestUpdate {
+            nonce: BootNonce(1),
+            sequence: 2,
+            is_first: true,
+            digest: ClusterDigest { copies: 4, ..ClusterDigest::default() },
+            removed_osds: vec![OsdId(0), OsdId(5)],
+            removed_pgs: vec![pg(6)],
+            scope: Some(DigestScope { epoch: Epoch(3), outdated_pgs: vec![pg(7)] }),
+        }));
+        let bytes = encode_control_message(&message);
+        assert_eq!(decode_control_message(&bytes).unwrap(), message);
+        assert_eq!(
+            hex(&bytes),
+            "010122280a26080110021801220a2a0040049208009a0800280028053204080110063a080803120408011007"
         );
     }
 
