@@ -3,9 +3,9 @@
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::watch;
 use types::{Error, ErrorKind, Result, Time, TimeReading};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::{CommandId, CommandRequest, ConditionReport, ControlReply, ControlRequest};
 
-use crate::{Cluster, CommandArguments, monitors::Monitors};
+use crate::{Cluster, CommandArguments, messages, monitors::Monitors};
 
 /// A time that does not depend on the wall clock of this host.
 ///
@@ -50,7 +50,7 @@ impl ClusterClock {
     }
 
     async fn start(monitors: Monitors, deadline: Option<Time>) -> Result<Self> {
-        let (sender, reading) = watch::channel(read(&monitors, CommandArguments::new(), deadline).await?);
+        let (sender, reading) = watch::channel(read(&monitors, deadline).await?);
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
@@ -79,25 +79,32 @@ impl Cluster {
     }
 }
 
-/// Takes readings for ever, and reports a wrong local clock with them.
+/// Takes readings for ever, and reports a wrong local clock and the failing tasks of this process.
 async fn follow(monitors: &Monitors, latest: &watch::Sender<Option<TimeReading>>) {
     let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.split_whitespace().next().unwrap_or("unknown");
     loop {
         tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(TimeReading::INTERVAL)).into()).await;
         let (now, last) = (boot_clock_now(), *latest.borrow());
-        let report = last.map(|reading| reading.report(now, wall_clock_milliseconds(), host)).unwrap_or_default();
-        match read(monitors, report, Some(now + TimeReading::ROUND_TRIP_MAX)).await {
+        let deadline = Some(now + TimeReading::ROUND_TRIP_MAX);
+        match read(monitors, deadline).await {
             Ok(reading) => _ = latest.send_replace(reading.or(last)),
             Err(error) => tracing::debug!(%error, "cannot read the cluster time; continuing from the last reading"),
+        }
+        let skew_ms =
+            latest.borrow().and_then(|reading| reading.excessive_skew_ms(boot_clock_now(), wall_clock_milliseconds()));
+        for report in ConditionReport::of_process(host, skew_ms, platform::failing_tasks()) {
+            if let Err(error) = messages::report(monitors, report, deadline).await {
+                tracing::debug!(%error, "cannot report a problem of this process");
+            }
         }
     }
 }
 
 /// Returns `None` if the leader is too old to know the command.
-async fn read(monitors: &Monitors, arguments: CommandArguments, deadline: Option<Time>) -> Result<Option<TimeReading>> {
+async fn read(monitors: &Monitors, deadline: Option<Time>) -> Result<Option<TimeReading>> {
     // The monitors do not record the ids of read-only commands.
-    let id = CommandId { asker: 0, sequence: u64::MAX };
+    let (id, arguments) = (CommandId { asker: 0, sequence: u64::MAX }, CommandArguments::new());
     let request = CommandRequest { id, prefix: TimeReading::COMMAND.to_owned(), arguments, input: bytes::Bytes::new() };
     loop {
         let sent = boot_clock_now();

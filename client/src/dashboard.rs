@@ -197,7 +197,7 @@ mod tests {
         assert!(PasswordHash::of(&"x".repeat(PASSWORD_BYTES_MAX + 1)).is_err());
         let text = PasswordHash::of("correct horse").unwrap().to_text();
         for wrong in [text.replace("sha256", "sha1"), text.replace("600000", "0"), format!("{text}00"), String::new()] {
-            assert_eq!(PasswordHash::parse(&wrong).unwrap_err().kind, ErrorKind::Damaged, "{wrong}");
+            assert_eq!(PasswordHash::parse(&wrong).unwrap_err().kind, types::ErrorKind::Damaged, "{wrong}");
         }
     }
 

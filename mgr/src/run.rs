@@ -195,13 +195,15 @@ fn work<'a>(
                 never = manager.repair_upmaps() => never,
             }
         };
+        // This also starts the reports of a wrong clock and of failing tasks.
+        let clock = cluster.clock().await?;
         let Some((listener, dashboard)) = dashboard.zip(settings.dashboard.as_ref()) else { match managing.await {} };
         let address = listener.local_addr().context("cannot get the dashboard's listening address")?;
         let address = if address.ip().is_unspecified() { (settings.listen, address.port()).into() } else { address };
         let scheme = if extensions.certificate.is_some() { "https" } else { "http" };
         let url = dashboard.url.clone().unwrap_or_else(|| format!("{scheme}://{address}/"));
         tracing::info!(url, "serving the dashboard");
-        let (clock, key) = (cluster.clock().await?, session_key(&config, &cluster).await?);
+        let key = session_key(&config, &cluster).await?;
         let gateways = Gateways::new(config.sockets_directory(), Arc::clone(&manager.tells));
         let site = Arc::new(Site::new(
             Arc::clone(board),

@@ -16,7 +16,7 @@ use std::{
 
 use auth::EntityKey;
 use bytes::Bytes;
-use mon_state::{Census, awaited_sequence, manager_request, needs_census};
+use mon_state::{Census, RecordWatch, awaited_sequence, manager_request, needs_census};
 use net::{
     EntityKeys, KeyFile,
     control::{ControlHandler, ControlPeer},
@@ -26,7 +26,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use types::{EntityKind, EntityName, Epoch, Error, ErrorKind, MonId, Release, Result};
-use wire::{ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, RecordRequest};
+use wire::{ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, MessageReply, RecordRequest};
 
 use crate::{
     backups::Backups,
@@ -46,7 +46,7 @@ const NO_LEADER_PATIENCE: Duration = Duration::from_secs(1);
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a request for maps waits for the leader's epoch.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long `mon watch` waits for a change. A client gives each monitor five seconds to reply.
+/// How long a watch waits for a change. A client gives each monitor five seconds to reply.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -197,17 +197,28 @@ impl Service {
         }
     }
 
-    /// Delays a `mon watch` until the state or the leader changes, for [`WATCH_TIMEOUT`] at most.
-    async fn hold_watch(&self, request: &ControlRequest) {
-        let ControlRequest::Command(command) = request else { return };
-        let Some(after) = awaited_sequence(command) else { return };
-        let mut sequence = self.shared.sequence();
-        let mut standing = self.consensus.standing();
-        let Some(leader) = standing.borrow().leader else { return };
+    /// Waits for an entry after `after`, and returns whether one came before the deadline and with the same leader.
+    async fn wait_for_entry(&self, after: u64, deadline: Instant) -> bool {
+        let (mut sequence, mut standing) = (self.shared.sequence(), self.consensus.standing());
+        let Some(leader) = standing.borrow().leader else { return false };
         tokio::select! {
-            _ = sequence.wait_for(|sequence| *sequence > after) => {}
-            _ = standing.wait_for(|known| known.leader != Some(leader)) => {}
-            () = platform::pause(WATCH_TIMEOUT) => {}
+            applied = timeout_at(deadline, sequence.wait_for(|sequence| *sequence > after)) => {
+                matches!(applied, Ok(Ok(_))) && Instant::now() < deadline
+            }
+            _ = standing.wait_for(|known| known.leader != Some(leader)) => false,
+        }
+    }
+
+    /// Returns the digest of some records as soon as it is not `seen`, or when the leader changes or the time is up.
+    async fn watch_records(&self, peer: &ControlPeer, patterns: &[String], seen: u64, wait: Duration) -> Result<u64> {
+        self.check_reader(peer, Epoch::ZERO)?;
+        let (mut watch, deadline) = (RecordWatch::default(), Instant::now() + wait.min(WATCH_TIMEOUT));
+        loop {
+            let sequence = self.shared.read().sequence();
+            let digest = watch.digest(&self.shared.read(), &peer.entity, patterns)?;
+            if digest != seen || !self.wait_for_entry(sequence, deadline).await {
+                return Ok(digest);
+            }
         }
     }
 
@@ -396,7 +407,11 @@ impl ControlHandler for Service {
                 self.answer_forwarded(&peer, &asker, &(*request).into()).await
             }
             request => {
-                self.hold_watch(&request).await;
+                if let ControlRequest::Command(command) = &request
+                    && let Some(after) = awaited_sequence(command)
+                {
+                    self.wait_for_entry(after, Instant::now() + WATCH_TIMEOUT).await;
+                }
                 let request = request.into();
                 let reply = self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &request).await;
                 self.relay_to_manager(&request, reply).await
@@ -409,6 +424,10 @@ impl ControlHandler for Service {
             ControlMessage::Forwarded { asker, release, message } => {
                 let asker = Asker { entity: asker, release: release.map(Release) };
                 self.answer_forwarded(&peer, &asker, &(*message).into()).await
+            }
+            ControlMessage::Record { request: RecordRequest::Watch { patterns, seen, wait }, .. } => {
+                let digest = self.watch_records(&peer, &patterns, seen, wait).await;
+                digest.map_or_else(ControlReply::Failed, |digest| MessageReply::Digest(digest).into())
             }
             message => self.ask(Asker { entity: peer.entity, release: Some(peer.release) }, &message.into()).await,
         }

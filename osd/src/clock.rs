@@ -4,7 +4,9 @@ use net::control::ControlClient;
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::watch;
 use types::{Error, ErrorKind, Result, TimeReading};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::{CommandId, CommandRequest, ConditionReport, ControlReply, ControlRequest};
+
+use crate::monitors::report_condition;
 
 /// The last reading from the monitors. Clones share it.
 #[derive(Clone)]
@@ -26,27 +28,35 @@ impl Clock {
     }
 
     /// Takes the first reading, unless there is one. The OSD must not boot before this succeeds.
-    pub async fn prepare(&self, host: &str) -> Result<()> {
-        if self.reading.borrow().is_some() { Ok(()) } else { self.read(host).await }
+    pub async fn prepare(&self) -> Result<()> {
+        if self.reading.borrow().is_some() { Ok(()) } else { self.read().await }
     }
 
-    /// Takes readings for ever.
+    /// Takes readings for ever, and reports a wrong local clock and the failing tasks of this process.
     pub async fn follow(self, host: String) {
         loop {
             tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(TimeReading::INTERVAL)).into()).await;
-            if let Err(error) = self.read(&host).await {
+            if let Err(error) = self.read().await {
                 tracing::debug!(%error, "cannot read the cluster time; continuing from the last reading");
+            }
+            let last = *self.reading.borrow();
+            let skew_ms =
+                last.and_then(|reading| reading.excessive_skew_ms(boot_clock_now(), wall_clock_milliseconds()));
+            for report in ConditionReport::of_process(&host, skew_ms, platform::failing_tasks()) {
+                if let Err(error) = report_condition(&self.monitors, report, TimeReading::ROUND_TRIP_MAX).await {
+                    tracing::debug!(%error, "cannot report a problem of this process");
+                }
             }
         }
     }
 
-    async fn read(&self, host: &str) -> Result<()> {
-        let (sent, last) = (boot_clock_now(), *self.reading.borrow());
+    async fn read(&self) -> Result<()> {
+        let sent = boot_clock_now();
         let request = CommandRequest {
             // The monitors do not record the ids of read-only commands.
             id: CommandId { asker: 0, sequence: u64::MAX },
             prefix: TimeReading::COMMAND.to_owned(),
-            arguments: last.map(|reading| reading.report(sent, wall_clock_milliseconds(), host)).unwrap_or_default(),
+            arguments: [].into(),
             input: Vec::new().into(),
         };
         let output = match self.monitors.call(ControlRequest::Command(request), TimeReading::ROUND_TRIP_MAX).await? {

@@ -16,7 +16,7 @@ use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Semaphore, mpsc, watch};
 use types::{Epoch, ErrorKind, Result};
-use wire::{ControlReply, ControlRequest};
+use wire::{ConditionReport, ControlMessage, ControlReply, ControlRequest, MessageReply};
 
 use crate::{boot_hold::BootHold, clock::Clock, worker::WorkerEvent};
 
@@ -62,6 +62,7 @@ pub(crate) struct Monitors {
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
     has_logged_refusal: Arc<AtomicBool>,
+    has_logged_lost_address: Arc<AtomicBool>,
     map: watch::Sender<Option<Arc<PublishedMap>>>,
 }
 
@@ -78,6 +79,7 @@ impl Monitors {
             events,
             epoch: Arc::default(),
             has_logged_refusal: Arc::default(),
+            has_logged_lost_address: Arc::default(),
             map: watch::Sender::new(None),
         }
     }
@@ -104,13 +106,19 @@ impl Monitors {
         };
         let this = self.clone();
         tokio::task::spawn_local(async move {
-            if let ControlRequest::Boot(boot) = &request
-                && let Err(error) = this.clock.prepare(&boot.host).await
+            if matches!(request, ControlRequest::Boot(_))
+                && let Err(error) = this.clock.prepare().await
             {
                 tracing::debug!(%error, "cannot read the cluster time; the boot request will be repeated");
                 return;
             }
             let is_boot = matches!(request, ControlRequest::Boot(_));
+            // Its own pings still get replies, so the OSD would come up and be reported again and again.
+            if let ControlRequest::Boot(boot) = &request
+                && net::lacks_address(boot.address)
+            {
+                return this.report_lost_address(boot.address).await;
+            }
             // The state machine repeats the request.
             if is_boot && tokio::time::timeout(HELD_BOOT_MAX, this.hold.wait()).await.is_err() {
                 return;
@@ -139,6 +147,17 @@ impl Monitors {
             }
             drop(permit);
         });
+    }
+
+    async fn report_lost_address(&self, address: SocketAddr) {
+        let address = address.ip();
+        if !self.has_logged_lost_address.swap(true, Ordering::Relaxed) {
+            tracing::error!("this machine no longer has the address {address}; see `ika host set-address --help`");
+        }
+        let report = ConditionReport::new("HOST_ADDRESS_LOST", "", address.to_string());
+        if let Err(error) = report_condition(&self.client, report, ANSWER_DEADLINE).await {
+            tracing::debug!(%error, "cannot report the lost address");
+        }
     }
 
     /// Gives the leader the checksum that a boot request lacks. Its verdict comes as the reply to the boot request, and
@@ -229,5 +248,23 @@ impl Monitors {
             let again = instant_of(boot_clock_now() + SUBSCRIBE_AGAIN_AFTER);
             tokio::time::sleep_until(again.into()).await;
         }
+    }
+}
+
+/// Sends a report for a health check. Older monitors get it as a command, if they have one for it.
+pub(crate) async fn report_condition(
+    monitors: &ControlClient,
+    report: ConditionReport,
+    timeout: Duration,
+) -> Result<()> {
+    let command = report.to_command();
+    let sent = monitors.send(&ControlMessage::Report(report).into(), timeout).await;
+    match (sent.and_then(MessageReply::try_from), command) {
+        (Err(error), Some(command)) if wire::is_unknown_message(&error) => match monitors.call(command, timeout).await?
+        {
+            ControlReply::Failed(error) => Err(error),
+            _ => Ok(()),
+        },
+        (reply, _) => reply.map(drop),
     }
 }

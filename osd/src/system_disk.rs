@@ -7,9 +7,9 @@ use nix::sys::statvfs::statvfs;
 use platform::aligned_interval;
 use telemetry::clock::boot_clock_now;
 use types::{EntityName, limits::MONITOR_FREE_BYTES_MIN};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::ConditionReport;
 
-use crate::RunSettings;
+use crate::{RunSettings, monitors::report_condition};
 
 /// The monitors forget a report after 8 s.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -27,16 +27,8 @@ impl RunSettings {
             loop {
                 interval.tick().await;
                 let Some(free_bytes) = free_bytes_if_full(path.clone()).await else { continue };
-                let request = CommandRequest {
-                    // The monitors do not record the ids of read-only commands.
-                    id: CommandId { asker: 0, sequence: u64::MAX },
-                    prefix: "mon report-full-disk".to_owned(),
-                    arguments: [("free_bytes".to_owned(), free_bytes.to_string())].into(),
-                    input: Vec::new().into(),
-                };
-                if let Err(error) | Ok(ControlReply::Failed(error)) =
-                    monitors.call(ControlRequest::Command(request), REPLY_TIMEOUT).await
-                {
+                let report = ConditionReport::new("HOST_DISK_FULL", "", free_bytes.to_string());
+                if let Err(error) = report_condition(&monitors, report, REPLY_TIMEOUT).await {
                     tracing::debug!(%error, "cannot report the full system disk");
                 }
             }

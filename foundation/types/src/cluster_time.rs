@@ -106,12 +106,15 @@ impl TimeReading {
         if agrees { ClusterTime::exact(wall_ms) } else { self.at(now) }
     }
 
-    /// The arguments of the next [`COMMAND`](Self::COMMAND). They report the local wall clock if it is wrong.
+    /// The skew of the local wall clock, if it is large enough to be reported.
+    #[doc(hidden)]
+    pub fn excessive_skew_ms(self, now: Time, wall_ms: u64) -> Option<i64> {
+        Some(self.skew_ms(now, wall_ms)).filter(|skew_ms| skew_ms.unsigned_abs() > Self::SKEW_MS_MAX)
+    }
+
+    /// The arguments with which [`COMMAND`](Self::COMMAND) reports the local wall clock, if it is wrong.
     pub fn report(self, now: Time, wall_ms: u64, host: &str) -> BTreeMap<String, String> {
-        let skew_ms = self.skew_ms(now, wall_ms);
-        if skew_ms.unsigned_abs() <= Self::SKEW_MS_MAX {
-            return BTreeMap::new();
-        }
+        let Some(skew_ms) = self.excessive_skew_ms(now, wall_ms) else { return BTreeMap::new() };
         BTreeMap::from([("host".to_owned(), host.to_owned()), ("skew_ms".to_owned(), skew_ms.to_string())])
     }
 }

@@ -57,16 +57,16 @@ pub(crate) mod service_map;
 pub(crate) mod shared_devices;
 mod snapshot_times;
 mod status;
-pub(crate) mod system_disk;
 mod table;
 pub(crate) mod time;
-pub(crate) mod vault_token;
 mod why;
 
 pub use arguments::check_arguments;
 pub(crate) use arguments::{Arguments, parse};
-pub(crate) use config_key::{check_host_access, required_permissions};
-pub use descriptions::{ArgumentDescription, ArgumentForm, CommandDescription, command_descriptions};
+pub(crate) use config_key::{check_host_access, check_readable, check_writable, required_permissions};
+pub use descriptions::{
+    ArgumentDescription, ArgumentForm, CommandDescription, OVERRIDES, command_descriptions, commands_with_effects,
+};
 pub(crate) use execute::{Executed, execute, is_routine};
 pub(crate) use families::all;
 pub use mgr::manager_request;

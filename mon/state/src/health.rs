@@ -1,36 +1,39 @@
-//! What is wrong, as functions of the replicated state and the leader's memory, under Ceph's codes.
+//! What is wrong with the cluster, under Ceph's codes (decision 0760).
 //!
-//! Owns: the list of checks. Each check is one function that finds nothing or one [`Check`]. Does not know: what was
-//! wrong before (`services/health.rs`), or how mutes come and go (`health_mute.rs`).
+//! Owns: the table of health checks, the function behind each row, and who may report what. Does not know: commands,
+//! or how a report arrives.
 
 pub(crate) mod changes;
-pub(crate) mod fs;
+mod fs;
 pub(crate) mod goal;
-pub(crate) mod hosts;
-pub(crate) mod inactive;
-pub(crate) mod jobs;
-pub(crate) mod monitors;
-pub(crate) mod osds;
+mod hosts;
+mod inactive;
+mod jobs;
+mod monitors;
+pub(crate) mod old_routes;
+mod osds;
 pub(crate) mod pgs;
-pub(crate) mod pools;
-pub(crate) mod s3;
-pub(crate) mod space;
+mod pools;
+mod reported;
+mod s3;
+mod senders;
+mod space;
 pub(crate) mod symptoms;
-pub(crate) mod table;
+mod table;
 pub(crate) mod time;
 
-use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
-use self::{
-    monitors::{mgr_down, mon_down, mon_too_few, recent_crash},
-    osds::{osd_down, osd_flags, osd_host_down, osd_slow_device, osdmap_flags, slow_ops, too_few_osds},
-    pgs::{
-        object_unfound, osd_scrub_errors, pg_availability, pg_damaged, pg_degraded, pg_diverged, pg_statistics_stale,
-    },
-    pools::{pool_app_not_enabled, pool_failure_domain, pool_full, pool_low_redundancy, pool_pg_num, pool_unplaceable},
-    space::osd_full,
+use serde::{Deserialize, Serialize};
+use types::{EntityName, Result, Time};
+use wire::ConditionReport;
+
+use self::table::CONDITIONS;
+use crate::{
+    model::state::State,
+    planning::{fs_overview::Overview, view::View},
+    reports::conditions::{Report, Reports},
 };
-use crate::planning::view::View;
 
 /// Lines of detail of one check; the count says how many there are in all.
 const DETAIL_MAX: usize = 50;
@@ -51,173 +54,100 @@ impl Severity {
     }
 }
 
-/// Something that is wrong.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Check {
+/// The declaration of a health check.
+pub(crate) struct Condition {
     pub code: &'static str,
     pub severity: Severity,
+    source: Source,
+    /// When the check is raised, in whole sentences.
+    pub cause: &'static str,
+    /// A clause that follows the check's summary.
+    pub effect: &'static str,
+    /// What clears the check, in whole sentences.
+    pub remedy: &'static str,
+    /// The first command to run.
+    pub next: &'static str,
+    /// The guide, as a path from the top of the repository.
+    pub guide: &'static str,
+}
+
+/// What raises a health check.
+enum Source {
+    /// A function of the replicated state and the leader's memory.
+    Computed(fn(&View<'_>) -> Option<Problem>),
+    /// A function of the file system volumes, whose map is decoded once for all checks.
+    Volumes(fn(&Overview<'_>) -> Option<Problem>),
+    /// The host planner stores the detail. This is the summary.
+    Hosts(&'static str),
+    /// Daemons report it: who may, for how long one report counts, and how the current reports are shown.
+    Reported(senders::Admit, Duration, fn(&View<'_>, &[Report<'_>]) -> Option<Problem>),
+    /// A manager raises it in its own output. The monitors only explain it.
+    Manager,
+}
+
+/// What a raised check says.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
     pub summary: String,
     pub count: u64,
     pub detail: Vec<String>,
 }
 
-impl Check {
-    pub(crate) fn new(code: &'static str, severity: Severity, summary: String, detail: Vec<String>) -> Self {
+impl Problem {
+    fn new(summary: String, detail: Vec<String>) -> Self {
         let count = u64::try_from(detail.len()).unwrap_or(u64::MAX);
-        Self { code, severity, summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect() }
+        Self { summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect() }
+    }
+
+    /// `None` without any detail.
+    fn of(summary: String, detail: Vec<String>) -> Option<Self> {
+        (!detail.is_empty()).then(|| Self::new(summary, detail))
+    }
+
+    /// Like [`Self::of`]. The summary is the number of lines, followed by `what`.
+    fn counted(what: &str, detail: Vec<String>) -> Option<Self> {
+        Self::of(format!("{} {what}", detail.len()), detail)
     }
 }
 
-/// The codes of all checks.
-pub(crate) const CODES: &[&str] = &[
-    "ALERT_DELIVERY_FAILING",
-    "BACKUP_DAMAGED",
-    "BACKUP_MISSING",
-    "DAEMON_OLD_VERSION",
-    "DEVICE_HEALTH",
-    "FLOATING_ADDRESS",
-    "FS_DEGRADED",
-    "FS_VOLUME_FULL",
-    "HOST_CLOCK_SKEW",
-    "HOST_DISK_FULL",
-    "HOST_ROLES_UNPLACED",
-    "JOB_OVERDUE",
-    "MDS_ALL_DOWN",
-    "MDS_CLIENT_LATE_RELEASE",
-    "MDS_DAMAGE",
-    "MDS_INSUFFICIENT_STANDBY",
-    "MDS_SLOW_REQUEST",
-    "MGR_DIGEST_STALE",
-    "MGR_DOWN",
-    "MON_BACKUP_BEHIND",
-    "MON_BEHIND",
-    "MON_CLOCK_SKEW",
-    "MON_DISK_CRIT",
-    "MON_DISK_LOW",
-    "MON_DOWN",
-    "MON_TIME_UNCONFIRMED",
-    "MON_TOO_FEW",
-    "NBD_REQUESTS_FAILING",
-    "NFS_EXPORT_DOWN",
-    "NFS_SERVER_DOWN",
-    "OBJECT_UNFOUND",
-    "OSDMAP_FLAGS",
-    "OSD_BACKFILLFULL",
-    "OSD_CAPACITY_LOST",
-    "OSD_CLUSTER_NETWORK",
-    "OSD_DOWN",
-    "OSD_FLAGS",
-    "OSD_FULL",
-    "OSD_HOST_DOWN",
-    "OSD_METADATA_DAMAGED",
-    "OSD_NEARFULL",
-    "OSD_OTHER_HISTORY",
-    "OSD_ROLLED_BACK",
-    "OSD_SCRUB_ERRORS",
-    "OSD_SLOW_DEVICE",
-    "OSD_SLOW_PING_TIME_BACK",
-    "OSD_TOO_MANY_REPAIRS",
-    "OSD_UPGRADE_FINISHED",
-    "OSD_VERY_SLOW",
-    "PG_AVAILABILITY",
-    "PG_BACKFILL_FULL",
-    "PG_DAMAGED",
-    "PG_DATA_LOST",
-    "PG_DEGRADED",
-    "PG_DIVERGED",
-    "PG_NOT_DEEP_SCRUBBED",
-    "PG_NOT_SCRUBBED",
-    "PG_RECOVERY_FULL",
-    "PG_SHARED_DEVICE",
-    "POOL_APP_NOT_ENABLED",
-    "POOL_BACKFILLFULL",
-    "POOL_FAILURE_DOMAIN",
-    "POOL_FULL",
-    "POOL_LOW_REDUNDANCY",
-    "POOL_NEAR_FULL",
-    "POOL_TOO_FEW_PGS",
-    "POOL_TOO_MANY_PGS",
-    "POOL_UNPLACEABLE",
-    "PROTECTION_UNMET",
-    "RECENT_CRASH",
-    "RESTORE_PENDING",
-    "S3_DATA_MISSING",
-    "S3_GATEWAY_DOWN",
-    "S3_INLINE_LIMIT",
-    "S3_REPLICATION_BEHIND",
-    "S3_REQUESTS_FAILING",
-    "S3_VAULT_TOKEN",
-    "SLOW_OPS",
-    "TLS_CERTIFICATE",
-    "TOO_FEW_OSDS",
-    "TOO_MANY_PGS",
-];
+/// The check with this code, in any case.
+pub(crate) fn find(code: &str) -> Option<&'static Condition> {
+    CONDITIONS.iter().find(|condition| condition.code.eq_ignore_ascii_case(code))
+}
+
+/// The codes of the checks that the monitors can raise.
+pub(crate) fn codes() -> Vec<&'static str> {
+    CONDITIONS.iter().filter(|row| !matches!(row.source, Source::Manager)).map(|row| row.code).collect()
+}
 
 /// Everything that is wrong, in order of codes.
-pub(crate) fn checks(view: &View<'_>) -> Vec<Check> {
-    let mut checks: Vec<Check> = [
-        mon_down(view),
-        mon_too_few(view),
-        s3::gateway_down(view),
-        s3::inline_limit(view),
-        s3::missing_data(view),
-        jobs::overdue(view),
-        jobs::backup_missing(view),
-        jobs::backup_damaged(view),
-        jobs::alerts_failing(view),
-        jobs::restore_pending(view),
-        jobs::replication_behind(view),
-        crate::reports::failing_requests::check(view),
-        crate::reports::failing_requests::check_nbd(view),
-        osds::very_slow(view),
-        crate::commands::vault_token::check(view),
-        crate::commands::system_disk::check(view),
-        monitors::other_history(view),
-        mgr_down(view),
-        osds::cluster_network(view),
-        osd_down(view),
-        osd_host_down(view),
-        osdmap_flags(view),
-        osd_flags(view),
-        too_few_osds(view),
-        osds::capacity_lost(view),
-        osd_full(view, "OSD_FULL", Severity::Error),
-        osd_full(view, "OSD_BACKFILLFULL", Severity::Warning),
-        osd_full(view, "OSD_NEARFULL", Severity::Warning),
-        slow_ops(view),
-        osd_slow_device(view),
-        symptoms::check_links(view),
-        pg_statistics_stale(view),
-        pg_availability(view),
-        pg_degraded(view),
-        pg_damaged(view),
-        pg_diverged(view),
-        pgs::shared_device(view),
-        osd_scrub_errors(view),
-        object_unfound(view),
-        pool_app_not_enabled(view),
-        pool_failure_domain(view),
-        pool_full(view),
-        pool_low_redundancy(view),
-        pool_pg_num(view, "POOL_TOO_FEW_PGS"),
-        pool_pg_num(view, "POOL_TOO_MANY_PGS"),
-        pool_unplaceable(view),
-        goal::check(view),
-        recent_crash(view),
-        monitors::upgrade_finished(view),
-        monitors::old_daemons(view),
-    ]
-    .into_iter()
-    .chain(space::checks(view))
-    .chain(time::checks(view))
-    .flatten()
-    .chain(pgs::data_lost(view))
-    .chain(osds::rolled_back(view))
-    .chain(fs::checks(view))
-    .chain(hosts::checks(view))
-    .collect();
-    checks.sort_by_key(|check| check.code);
-    checks
+pub(crate) fn checks(view: &View<'_>) -> Vec<(&'static Condition, Problem)> {
+    // `MDS_DAMAGE` and `DEVICE_HEALTH` report that these cannot be read.
+    let (volumes, of_hosts) = (Overview::of(view).ok(), hosts::published(view).unwrap_or_default());
+    let problem = |row: &Condition| match row.source {
+        Source::Computed(compute) => compute(view),
+        Source::Volumes(compute) => compute(volumes.as_ref()?),
+        Source::Hosts(summary) => hosts::problem(&of_hosts, row.code, summary),
+        Source::Reported(_, _, show) => show(view, &view.memory.reports.current(view.now, row.code)),
+        Source::Manager => None,
+    };
+    CONDITIONS.iter().filter_map(|row| Some((row, problem(row)?))).collect()
+}
+
+/// Stores a daemon's report, if the check's row admits the sender.
+pub(crate) fn note_report(
+    reports: &mut Reports,
+    now: Time,
+    state: &State,
+    sender: &EntityName,
+    report: &ConditionReport,
+) -> Result<()> {
+    let Some(Condition { code, source: Source::Reported(admit, lifetime, _), .. }) = find(&report.code) else {
+        // The daemon may be newer than this monitor.
+        return Err(wire::unknown_message().context(format!("report {:.64}", report.code.escape_debug().to_string())));
+    };
+    let subject = admit(state, sender, report)?;
+    reports.note(now, code, *lifetime, Report { sender, subject: &subject, detail: &report.detail })
 }
 
 fn plural(count: usize, one: &str, many: &str) -> String {

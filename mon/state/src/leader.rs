@@ -41,10 +41,12 @@ use crate::{
 };
 
 mod messages;
+mod record_requests;
 mod requests;
 mod round;
 
 pub use messages::Sender;
+pub use record_requests::RecordWatch;
 
 /// Requests that wait for a plan. At a thousand a second this is some seconds of a stalled disk.
 pub const QUEUE_MAX: usize = 8192;
@@ -118,6 +120,8 @@ pub(crate) struct Work {
     asker: EntityName,
     release: Option<Release>,
     request: ControlRequest,
+    /// Makes a `config-key` command a swap: the value that the key must have.
+    expected: Option<Option<bytes::Bytes>>,
 }
 
 /// What is owed to a token once the entry has taken effect.
@@ -188,7 +192,7 @@ impl Leader {
         self.advance(now, wall_ms, state);
         match event {
             Event::Request { token, asker, release, request } => {
-                self.handle_request(now, state, Work { token, asker, release, request }, actions);
+                self.handle_request(now, state, Work { token, asker, release, request, expected: None }, actions);
             }
             Event::Applied(applied) => self.handle_applied(state, applied, actions),
             Event::ProposalLost => self.handle_lost(actions),

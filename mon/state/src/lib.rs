@@ -24,8 +24,11 @@ pub use commands::{
     ArgumentDescription, ArgumentForm, CommandDescription, MONITORS_MAX, awaited_sequence, check_arguments,
     command_descriptions, manager_request, needs_census,
 };
+#[doc(hidden)]
+pub use commands::{OVERRIDES, commands_with_effects};
 pub use leader::{
-    Action, Checks, Event, Leader, QUEUE_MAX, REQUEST_BYTES_PER_ENTRY_MAX, REQUESTS_PER_ENTRY_MAX, Sender, Token,
+    Action, Checks, Event, Leader, QUEUE_MAX, REQUEST_BYTES_PER_ENTRY_MAX, REQUESTS_PER_ENTRY_MAX, RecordWatch, Sender,
+    Token,
 };
 pub use model::answers::{ANSWER_BYTES_MAX, ANSWERS_PER_ASKER_MAX, ASKERS_MAX};
 pub use model::backup::{EPOCHS_AHEAD, MapGap, Rebuild, rebuild};

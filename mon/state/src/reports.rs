@@ -3,7 +3,7 @@
 //! Does not know: how a report arrives, or what follows from it.
 
 pub(crate) mod announcements;
-pub(crate) mod failing_requests;
+pub(crate) mod conditions;
 pub(crate) mod lineage;
 pub(crate) mod releases;
 pub(crate) mod rollbacks;

@@ -58,9 +58,10 @@ impl HealthReporter {
         let problem = self.failures.assess(now, total, storage.admission.overdue());
         if (problem.is_some() || self.has_reported) && storage.cluster.map().daemons_support(Release::SIXTH) {
             self.has_reported = problem.is_some();
-            let mut arguments = client::CommandArguments::from([("name".to_owned(), settings.name.clone())]);
-            arguments.extend(problem.map(|problem| ("problem".to_owned(), problem)));
-            storage.cluster.command("mon report-s3-requests", arguments, Vec::new()).await?;
+            storage
+                .cluster
+                .report_condition("S3_REQUESTS_FAILING", &settings.name, &problem.unwrap_or_default())
+                .await?;
         }
         Ok(())
     }
@@ -91,6 +92,42 @@ mod tests {
             let health = s3.gateway.storage.cluster.command_line(&["health"], "").await.unwrap();
             assert_eq!(String::from_utf8_lossy(&health.output).contains("S3_REQUESTS_FAILING"), warns, "{second} s");
         }
+    }
+
+    struct Broken;
+
+    impl Worker for Broken {
+        fn name(&self) -> &'static str {
+            "broken"
+        }
+
+        fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
+            Box::pin(async { Err(client::Error::retry("planted")) })
+        }
+    }
+
+    #[test]
+    fn health_warns_of_a_worker_that_keeps_failing() {
+        let statuses = s3_workers::Statuses::new(&telemetry::MetricRegistry::new("test"));
+        // The minutes of failures pass in virtual time.
+        let paused = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let _supervisor = paused.block_on(async { s3_workers::Supervisor::start(vec![Box::new(Broken)], &statuses) });
+        paused.block_on(async { platform::pause(Duration::from_mins(6)).await });
+        let is_raised = async {
+            let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+            let s3 = crate::Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+            loop {
+                let health = s3.gateway.storage.cluster.command_line(&["health", "detail"], "").await.unwrap();
+                if String::from_utf8_lossy(&health.output)
+                    .contains("cannot run the background worker `broken`: planted")
+                {
+                    break;
+                }
+                platform::pause(Duration::from_millis(200)).await;
+            }
+        };
+        let real = tokio::runtime::Runtime::new().unwrap();
+        real.block_on(async { tokio::time::timeout(Duration::from_secs(60), is_raised).await }).unwrap();
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The top modules of the host crate are layers: each imports only itself and the layers before it.
+//! The top modules of some crates are layers: each imports only itself and the layers before it.
 
 use super::{
     Findings,
@@ -6,23 +6,23 @@ use super::{
     workspace::Member,
 };
 
-const PACKAGE: &str = "ika-local";
-/// The lowest layer is first. `released` and `hosts` are parts of the public API.
-const LAYERS: [&str; 9] =
-    ["system", "directory", "daemons", "cluster", "startup", "agent", "commands", "released", "hosts"];
+/// The layers of each package. The lowest layer is first.
+const LAYERS: [(&str, &[&str]); 2] = [
+    // `released` and `hosts` are parts of the public API.
+    ("ika-local", &["system", "directory", "daemons", "cluster", "startup", "agent", "commands", "released", "hosts"]),
+    ("ika-mon-state", &["model", "reports", "planning", "health", "commands", "leader", "tests"]),
+];
 const RULE: &str = "module order";
 
 pub(super) fn check(member: &Member, findings: &mut Findings) {
-    if member.name() != PACKAGE {
-        return;
-    }
-    let rank = |name: &str| LAYERS.iter().position(|layer| *layer == name);
+    let Some((_, layers)) = LAYERS.iter().find(|(package, _)| *package == member.name()) else { return };
+    let rank = |name: &str| layers.iter().position(|layer| *layer == name);
     for source in &member.sources {
         let module = source.path.split_once("/src/").and_then(|(_, file)| file.strip_suffix(".rs"));
         let Some(module) = module.filter(|module| *module != "lib") else { continue };
         let module: Vec<&str> = module.split('/').collect();
         let Some(own) = rank(module[0]) else {
-            findings.refuse(&source.path, RULE, format!("move the module into one of {}", LAYERS.join(", ")));
+            findings.refuse(&source.path, RULE, format!("move the module into one of {}", layers.join(", ")));
             continue;
         };
         let code = without_comments_and_strings(&source.text);
@@ -30,7 +30,10 @@ pub(super) fn check(member: &Member, findings: &mut Findings) {
         let tests_line = code.lines().position(|line| line.starts_with("mod tests {")).unwrap_or(usize::MAX);
         for (line, path) in paths(&code) {
             let depth = module.len() + usize::from(line > tests_line);
-            if top_module(&path, depth).is_some_and(|top| rank(top).is_none_or(|rank| rank > own)) {
+            // The top layer may use what the crate exports, and unit tests may use the crate's test helpers.
+            let is_test = line > tests_line || module.last() == Some(&"tests");
+            let is_upward = |top| rank(top).unwrap_or(layers.len() - 1) > own && !(is_test && top == "tests");
+            if top_module(&path, depth).is_some_and(is_upward) {
                 let advice = format!("`{path}` is not in `{}` or a layer below it; move the item down", module[0]);
                 findings.refuse_line(&source.path, line, RULE, advice);
             }
@@ -50,8 +53,12 @@ mod tests {
     use crate::tidy::workspace::Source;
 
     fn violations(file: &str, text: &str) -> usize {
-        let mut member = Member::planted("host", "package.name = \"ika-local\"");
-        member.sources = vec![Source { path: format!("host/src/{file}"), text: text.to_owned() }];
+        violations_in("ika-local", file, text)
+    }
+
+    fn violations_in(package: &str, file: &str, text: &str) -> usize {
+        let mut member = Member::planted("crate", &format!("package.name = \"{package}\""));
+        member.sources = vec![Source { path: format!("crate/src/{file}"), text: text.to_owned() }];
         let mut findings = Findings::default();
         check(&member, &mut findings);
         findings.violations.len()
@@ -66,5 +73,18 @@ mod tests {
             assert_eq!(violations("daemons/launch.rs", upward), 1, "{upward}");
         }
         assert_eq!(violations("stray.rs", ""), 1);
+    }
+
+    #[test]
+    fn the_monitors_planning_does_not_import_health_or_commands() {
+        let violations = |text| violations_in("ika-mon-state", "planning/out.rs", text);
+        assert_eq!(
+            violations("use crate::{model::draft, reports::lineage};\nmod tests {\nuse crate::tests::rig;\n}"),
+            0
+        );
+        for upward in ["use crate::health::checks;", "crate::commands::all()", "crate::Leader", "crate::tests::used()"]
+        {
+            assert_eq!(violations(upward), 1, "{upward}");
+        }
     }
 }

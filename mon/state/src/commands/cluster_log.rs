@@ -5,6 +5,7 @@
 //! older monitors and managers have written.
 
 use auth::{CommandAccess, Permissions, Service};
+use replies::cluster::AUDIT_PREFIX;
 use serde::Serialize;
 use types::{EntityKind, EntityName, Error, Result};
 use wire::CommandAnswer;
@@ -24,8 +25,6 @@ use crate::{
 
 /// Lines of the log shown unless another number is asked for. Ceph's default.
 const LOG_LINES_DEFAULT: u64 = 20;
-/// Begins each entry of the dashboard.
-const AUDIT_PREFIX: &str = "audit: ";
 
 /// A [`replies::cluster::LogLine`] with its channel.
 #[derive(Serialize)]

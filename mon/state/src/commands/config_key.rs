@@ -1,9 +1,10 @@
 //! The key/value store of small settings: Ceph's `config-key`.
 
-use auth::{CommandAccess, Permissions};
+use auth::{CommandAccess, Permissions, Service};
 use bytes::Bytes;
+use records::{Access, S3_MASTER_KEY, kind_of};
 use serde_json::{Value, json};
-use types::{EntityKind, EntityName, Error, ErrorCode, Release, Result, Uuid, config_keys::S3_MASTER_KEY_PREFIX};
+use types::{EntityKind, EntityName, Error, ErrorCode, Release, Result, Uuid};
 use wire::CommandAnswer;
 
 use super::{
@@ -15,7 +16,7 @@ use crate::{
     model::{
         draft::Draft,
         gateways,
-        state::{KEY_VALUE_BYTES_MAX, State, reserved},
+        state::{KEY_VALUE_BYTES_MAX, State},
     },
     planning::view::{View, check_room},
 };
@@ -28,22 +29,31 @@ pub(crate) fn required_permissions(
     arguments: &Arguments,
 ) -> Result<Permissions> {
     let key = arguments.given("key").filter(|_| spec.permission.service == "config-key");
-    let path: Vec<&str> = key.unwrap_or_default().split('/').collect();
-    let is_secret = match path[..] {
-        ["mgr", "dashboard", "url"] => false,
-        ["mgr", "dashboard", ..] | ["host", _, "dm-crypt" | "nbd-key" | "nfs-key", ..] | ["remote", ..] => true,
-        ["mgr", "alerts", "destination", ..] | ["server", "root_user"] => true,
-        // The problems of a restore name users' objects. A manager reads the stage, to hold back alerts.
-        ["backup", "restore"] => sender.kind != EntityKind::Mgr || spec.permission.needs.contains(Permissions::WRITE),
-        // These values grant access to secrets.
-        ["host", _, host_roles::ALLOWED_RECORD] | ["jobs", "approved" | "adopted", ..] => {
-            spec.permission.needs.contains(Permissions::WRITE)
-        }
-        // Keys that were made by hand for gateways have never needed `x`.
-        ["s3", ..] => !gateways::is_gateway(state, sender)?,
-        _ => false,
+    key.map_or(Ok(spec.permission.needs), |key| permissions_for(state, sender, key, spec.permission.needs))
+}
+
+fn permissions_for(state: &State, sender: &EntityName, key: &str, needs: Permissions) -> Result<Permissions> {
+    let is_secret = match kind_of(key).access {
+        Access::Open | Access::Instruction | Access::Reserved(_) | Access::Hidden => false,
+        Access::Secret | Access::DiskKey | Access::RoleKey(_) => true,
+        Access::Guarded => needs.contains(Permissions::WRITE),
+        Access::Restore => sender.kind != EntityKind::Mgr || needs.contains(Permissions::WRITE),
+        Access::Gateways => !gateways::is_gateway(state, sender)?,
     };
-    Ok(if is_secret { spec.permission.needs.with(Permissions::EXECUTE) } else { spec.permission.needs })
+    Ok(if is_secret { needs.with(Permissions::EXECUTE) } else { needs })
+}
+
+/// Fails unless the sender may run `config-key get` for the key, or `config-key ls` if there is none.
+pub(crate) fn check_readable(state: &State, sender: &EntityName, key: Option<&str>) -> Result<()> {
+    let access = CommandAccess {
+        service: Service::Mon,
+        family: "config-key",
+        prefix: if key.is_some() { "config-key get" } else { "config-key ls" },
+        argument: &|name| key.filter(|_| name == "key").map(str::to_owned),
+        needs: permissions_for(state, sender, key.unwrap_or_default(), Permissions::READ)?,
+    };
+    state.check_access(sender, &access)?;
+    check_host_access(state, &access, sender).and(key.map_or(Ok(()), check_visible))
 }
 
 /// Narrows what the capabilities of a host's key allow below `host/HOST/`. Those are stored, and name only that prefix.
@@ -52,14 +62,13 @@ pub(crate) fn check_host_access(state: &State, access: &CommandAccess<'_>, sende
     let key = (access.argument)("key").unwrap_or_default();
     let Some(record) = key.strip_prefix(&host_roles::record_key(host, "")) else { return Ok(()) };
     let writes = access.needs.contains(Permissions::WRITE);
-    let is_allowed = match record.split('/').collect::<Vec<_>>()[..] {
-        ["nbd-key"] => !writes && host_roles::allows(state, host, "nbd"),
-        ["nfs-key"] => !writes && host_roles::allows(state, host, "nfs"),
-        [host_roles::ALLOWED_RECORD | "assignment" | "disk-request"] => !writes,
+    // The host's own name may have a slash.
+    let is_allowed = match (kind_of(&host_roles::record_key("", record)).access, record.split_once('/')) {
+        (Access::RoleKey(role), None) => !writes && host_roles::allows(state, host, role),
+        (Access::Instruction | Access::Guarded, _) => !writes,
+        (_, None) => true,
         // A deeper key could pass for the record of another host, whose name has a slash.
-        ["dm-crypt", uuid] => !writes || uuid.parse::<Uuid>().is_ok(),
-        [_] => true,
-        _ => !writes,
+        (access, Some((_, uuid))) => !writes || (access == Access::DiskKey && uuid.parse::<Uuid>().is_ok()),
     };
     // An operator may have given the key wider capabilities.
     if is_allowed || state.check_access(sender, &CommandAccess { prefix: "", ..*access }).is_ok() {
@@ -89,9 +98,9 @@ fn check_unused(draft: &Draft, arguments: &Arguments, verb: &str) -> Result<()> 
 
 /// Whether this is how a program before release 4 ends a rotation: it removes one of two master keys, without `--force`.
 fn is_old_rotation(view: &View<'_>, draft: &Draft, arguments: &Arguments) -> bool {
-    let stored = view.state.keys().keys().filter(|key| key.starts_with(S3_MASTER_KEY_PREFIX));
+    let stored = view.state.keys().keys().filter(|key| key.starts_with(S3_MASTER_KEY.prefix()));
     arguments.sender_release < Some(Release::FOURTH)
-        && arguments.text("key").starts_with(S3_MASTER_KEY_PREFIX)
+        && arguments.text("key").starts_with(S3_MASTER_KEY.prefix())
         && stored.filter(|key| draft.key(view.state, key).is_some()).count() > 1
 }
 
@@ -116,18 +125,14 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 
 pub(super) fn get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let key = arguments.text("key");
-    if reserved::is_secret(key) {
-        check_writable(key)?;
-    }
+    check_visible(key)?;
     let value = view.state.keys().get(key).ok_or_else(|| Error::not_found(format!("key `{key}` does not exist")))?;
     Ok(CommandAnswer { status: String::new(), output: value.clone() })
 }
 
 pub(super) fn exists(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let key = arguments.text("key");
-    if reserved::is_secret(key) {
-        check_writable(key)?;
-    }
+    check_visible(key)?;
     if view.state.keys().contains_key(key) {
         Ok(answer_status(format!("key `{key}` exists")))
     } else {
@@ -137,7 +142,7 @@ pub(super) fn exists(view: &View<'_>, arguments: &Arguments) -> Result<CommandAn
 
 pub(super) fn ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let keys: Vec<Value> =
-        view.state.keys().keys().filter(|key| !reserved::is_secret(key)).map(|key| json!(key)).collect();
+        view.state.keys().keys().filter(|key| check_visible(key).is_ok()).map(|key| json!(key)).collect();
     Ok(answer_json(&Value::Array(keys)))
 }
 
@@ -154,12 +159,16 @@ pub(super) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
     Ok(answer_status(format!("removed {key}")))
 }
 
+fn check_visible(key: &str) -> Result<()> {
+    if kind_of(key).access == Access::Hidden { check_writable(key) } else { Ok(()) }
+}
+
 /// The monitors keep values of their own here, and nobody rewrites history.
-fn check_writable(key: &str) -> Result<()> {
-    match reserved::owner(key) {
-        Some(command) => {
-            Err(Error::denied(format!("key `{key}` is reserved for the monitors; use `{command}` instead")))
-        }
-        None => Ok(()),
-    }
+pub(crate) fn check_writable(key: &str) -> Result<()> {
+    let command = match kind_of(key).access {
+        Access::Reserved(command) => command,
+        Access::Hidden => "auth ls",
+        _ => return Ok(()),
+    };
+    Err(Error::denied(format!("key `{key}` is reserved for the monitors; use `{command}` instead")))
 }

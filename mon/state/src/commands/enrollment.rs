@@ -6,16 +6,11 @@
 use std::collections::BTreeSet;
 
 use auth::{Capabilities, CommandAccess, KeyringEntry, Permissions, Service};
-use protection::records::hosts::STATUS_RECORD;
 use serde_json::json;
 use types::{EntityKind, EntityName, Epoch, Error, Result};
 use wire::CommandAnswer;
 
-use super::{
-    Arguments, auth as entities, daemon_keys,
-    host_roles::{self, record_key},
-    output::answer_json,
-};
+use super::{Arguments, auth as entities, daemon_keys, host_roles, output::answer_json};
 use crate::{
     model::{
         credentials,
@@ -106,7 +101,7 @@ pub(super) fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec
 
 /// Whether the key of this host would read the disk key of an OSD that exists.
 fn has_disk_keys(view: &View<'_>, draft: &Draft, host: &str) -> bool {
-    let prefix = record_key(host, "dm-crypt/");
+    let prefix = records::DISK_KEYS.of(host).join("").to_string();
     let uuids: BTreeSet<&str> = view::below(view, &prefix).map(|(key, _)| &key[prefix.len()..]).collect();
     !uuids.is_empty() && draft.map().osds.values().any(|osd| uuids.contains(osd.uuid.to_string().as_str()))
 }
@@ -134,7 +129,7 @@ fn check_newcomer(view: &View<'_>, draft: &Draft, name: &EntityName, host: &str,
     let is_allowed = if exists {
         // A token may repeat an interrupted join. Other hosts hold it too, so that ends once the host has used its key.
         let is_used = enrolled.iter().any(|(_, enrollment)| enrollment.creator == *name)
-            || draft.key(view.state, &record_key(host, STATUS_RECORD)).is_some();
+            || draft.key(view.state, &records::HOST_STATUS.of(host)).is_some();
         !(takes_host_key && is_used) && enrolled.iter().any(|(other, enrollment)| other == name && is_own(enrollment))
     } else if draft.key(view.state, &pending_state_key(name)).is_some() {
         false

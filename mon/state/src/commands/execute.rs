@@ -61,10 +61,7 @@ pub(crate) fn execute(
 /// Whether daemons send this command so often that logging it would push the audit entries out of the cluster log.
 pub(crate) fn is_routine(spec: &CommandSpec, sender: &EntityName, arguments: &Arguments) -> bool {
     match spec.prefix {
-        "config-key set" => {
-            let path: Vec<&str> = arguments.text("key").split('/').collect();
-            matches!(path[..], ["host", _, "status"] | ["mgr", "history"] | ["mgr", "dashboard", "signed_out", _])
-        }
+        "config-key set" => !records::kind_of(arguments.text("key")).is_audited,
         // The entry itself names the user of the dashboard.
         "log" => sender.kind == EntityKind::Mgr,
         // The balancer logs one summary for each round.

@@ -1,4 +1,4 @@
-//! Mutes: checks that are known and shall not colour the cluster's health for a while.
+//! `health`, and mutes: checks that are known and shall not colour the cluster's health for a while.
 //!
 //! Ceph: a mute ends with its time, when an operator lifts it, when the check holds again (unless it is sticky), and when
 //! things get worse than they were when it was muted. Mutes stand in the key/value store, so that every leader knows them.
@@ -12,7 +12,7 @@ use super::{
     output::{answer_json, answer_status},
 };
 use crate::{
-    health::{CODES, Severity, checks},
+    health::{self, Severity, checks},
     model::{
         draft::Draft,
         entry::encode_json,
@@ -25,14 +25,14 @@ use crate::{
 pub(crate) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let code = code(arguments.text("code"))?;
     let sticky = arguments.is_confirmed("sticky");
-    let check = checks(view).into_iter().find(|check| check.code == code);
+    let check = checks(view).into_iter().find(|(check, _)| check.code == code);
     if check.is_none() && !sticky {
         return Err(Error::not_found(format!(
             "health check {code} is not currently raised; add --sticky to mute it in advance"
         )));
     }
     let until_ms = arguments.text_if("ttl").map(|text| end(draft.time.confirmed_ms(), text)).transpose()?;
-    let (count, summary) = check.map_or((0, String::new()), |check| (check.count, check.summary));
+    let (count, summary) = check.map_or((0, String::new()), |(_, problem)| (problem.count, problem.summary));
     let mute = Mute { until_ms, sticky, count, summary };
     draft.set_key(key(code), Some(encode_json(&mute)));
     Ok(answer_status(match arguments.text_if("ttl") {
@@ -64,10 +64,10 @@ pub(crate) fn describe((code, Mute { until_ms, sticky, count, summary }): (Strin
 }
 
 pub(crate) fn code(text: &str) -> Result<&'static str> {
-    let wanted = text.to_uppercase();
-    CODES.iter().find(|code| **code == wanted).copied().ok_or_else(|| match nearest(&wanted, CODES.iter().copied()) {
+    let (wanted, codes) = (text.to_uppercase(), health::codes());
+    codes.iter().find(|code| **code == wanted).copied().ok_or_else(|| match nearest(&wanted, codes.iter().copied()) {
         Some(other) => Error::invalid(format!("unknown health check `{text}`; did you mean `{other}`?")),
-        None => Error::invalid(format!("unknown health check `{text}`: expected one of {}", CODES.join(", "))),
+        None => Error::invalid(format!("unknown health check `{text}`: expected one of {}", codes.join(", "))),
     })
 }
 
@@ -81,13 +81,13 @@ pub(super) fn end(now_ms: u64, text: &str) -> Result<u64> {
 pub(crate) fn report(view: &View<'_>) -> Result<Health> {
     let mutes = mutes(view.state)?;
     let checks = checks(view);
-    let counting = checks.iter().filter(|check| !mutes.contains_key(check.code));
-    let worst = counting.map(|check| check.severity).max();
-    let checks = checks.into_iter().map(|check| {
+    let counting = checks.iter().filter(|(check, _)| !mutes.contains_key(check.code));
+    let worst = counting.map(|(check, _)| check.severity).max();
+    let checks = checks.into_iter().map(|(check, problem)| {
         let shown = replies::health::Check {
             severity: check.severity.name().to_owned(),
-            summary: Summary { message: check.summary, count: check.count },
-            detail: check.detail.into_iter().map(|message| Detail { message }).collect(),
+            summary: Summary { message: problem.summary, count: problem.count },
+            detail: problem.detail.into_iter().map(|message| Detail { message }).collect(),
             muted: mutes.contains_key(check.code),
         };
         (check.code.to_owned(), shown)

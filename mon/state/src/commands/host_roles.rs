@@ -12,7 +12,8 @@ use std::{
 };
 
 use auth::{CommandAccess, Permissions, Service};
-use protection::records::hosts::{HOST_PREFIX, STATUS_RECORD};
+use protection::records::hosts::HOST_PREFIX;
+use records::{ALLOWED_ROLES, HOST_ASSIGNMENT, HOST_STATUS, Kind, MANAGED_CLUSTER};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use types::{EntityKind, EntityName, Error, Release, Result};
 use wire::CommandAnswer;
@@ -29,11 +30,8 @@ use crate::{
 
 pub(crate) const SET: &str = "auth set-host-roles";
 pub(crate) const OWN: &str = "auth own-roles";
-pub(super) const ALLOWED_RECORD: &str = "allowed-roles";
 /// Not a command: the name under which a narrowed token is granted each of its roles, and always `osd`.
 const GRANT: &str = "auth enroll-role";
-/// Exists in a cluster of managed hosts.
-const MANAGED_KEY: &str = "host-planner/cluster";
 
 const ALL: [&str; 6] = ["mon", "mgr", "s3", "mds", "nbd", "nfs"];
 /// The roles besides `mon` that the planner gives to a host without chosen roles.
@@ -65,7 +63,7 @@ impl Record {
     }
 
     fn planned(view: &View<'_>, draft: &Draft, host: &str) -> Option<Self> {
-        draft.key(view.state, &record_key(host, ALLOWED_RECORD)).map(Self::decode)
+        draft.key(view.state, &ALLOWED_ROLES.of(host)).map(Self::decode)
     }
 
     fn known_roles(&self) -> Roles {
@@ -85,8 +83,8 @@ struct Report {
 }
 
 impl Report {
-    fn planned(view: &View<'_>, draft: &Draft, host: &str, record: &str) -> Option<Self> {
-        serde_json::from_slice(draft.key(view.state, &record_key(host, record))?).ok()
+    fn planned(view: &View<'_>, draft: &Draft, host: &str, kind: Kind) -> Option<Self> {
+        serde_json::from_slice(draft.key(view.state, &kind.of(host))?).ok()
     }
 
     fn monitors(&self, draft: &Draft) -> BTreeSet<String> {
@@ -158,7 +156,7 @@ pub(crate) fn is_for_enrolling_key(state: &State, asker: &EntityName, prefix: &s
 
 /// Whether a host may run a role.
 pub(super) fn allows(state: &State, host: &str, role: &str) -> bool {
-    let stored = state.keys().get(&record_key(host, ALLOWED_RECORD));
+    let stored = state.keys().get(&*ALLOWED_ROLES.of(host));
     stored.is_none_or(|stored| Record::decode(stored).roles.contains(role))
 }
 
@@ -248,10 +246,10 @@ fn store(
     let monitors = match before.filter(|before| !before.roles.contains("mon")) {
         _ if roles.contains("mon") => BTreeSet::new(),
         Some(before) => before.monitors,
-        None => Report::planned(view, draft, host, STATUS_RECORD).unwrap_or_default().monitors(draft),
+        None => Report::planned(view, draft, host, HOST_STATUS).unwrap_or_default().monitors(draft),
     };
     let record = Record { roles: roles.into_iter().map(str::to_owned).collect(), monitors, revocations, awaits_report };
-    let (key, value) = (record_key(host, ALLOWED_RECORD), encode_json(&record));
+    let (key, value) = (ALLOWED_ROLES.of(host).to_string(), encode_json(&record));
     view::check_room(view, draft, &key, value.len())?;
     draft.set_key(key, Some(value));
     Ok(revoked)
@@ -275,18 +273,18 @@ pub(super) fn fix_at_join(view: &View<'_>, draft: &mut Draft, host: &str, list: 
 
 /// The roles that a managed host has chosen or is eligible for, and those that it still has to hand over.
 fn reported_roles(view: &View<'_>, draft: &Draft, host: &str) -> Option<Roles> {
-    let status = Report::planned(view, draft, host, STATUS_RECORD)?;
+    let status = Report::planned(view, draft, host, HOST_STATUS)?;
     if status.has_cluster_key {
         return Some(ALL.into());
     }
     let mut names = status.roles.unwrap_or_else(|| AUTOMATIC.map(str::to_owned).into());
-    names.extend(Report::planned(view, draft, host, "assignment").into_iter().flat_map(|it| it.roles).flatten());
+    names.extend(Report::planned(view, draft, host, HOST_ASSIGNMENT).into_iter().flat_map(|it| it.roles).flatten());
     Some(all_but_monitor().into_iter().filter(|role| names.contains(*role)).collect())
 }
 
 /// Fixes the roles of a host at its first report, if its join named none or an administrator has enrolled its key.
 pub(super) fn fix_at_report(view: &View<'_>, draft: &mut Draft, key: &str) -> Result<()> {
-    let Some(host) = enrollment::host_of_key(view.asker).filter(|host| key == record_key(host, STATUS_RECORD)) else {
+    let Some(host) = enrollment::host_of_key(view.asker).filter(|host| *key == *HOST_STATUS.of(host)) else {
         return Ok(());
     };
     let before = Record::planned(view, draft, host);
@@ -307,14 +305,14 @@ pub(super) fn fix_at_gate(view: &View<'_>, draft: &mut Draft) -> Result<()> {
     for (name, enrollment) in enrollment::all_enrolled(view, draft)? {
         hosts.entry(enrollment.host.clone()).or_default().push((name, enrollment));
     }
-    let is_managed = view.state.keys().contains_key(MANAGED_KEY);
+    let is_managed = view.state.keys().contains_key(MANAGED_CLUSTER.pattern);
     for (host, enrolled) in &hosts {
         // A host that has joined a cluster of `ika up` sends no report, and starts only OSDs by itself.
         let has_joined = enrolled.iter().any(|(name, it)| *name == host_entity(host) && is_token(&it.creator));
         let present = || enrolled.iter().filter_map(|(name, _)| role_of(name)).collect();
         match reported_roles(view, draft, host).or_else(|| (has_joined && !is_managed).then(present)) {
             Some(roles) => drop(store(view, draft, (host, enrolled), None, &roles, false)?),
-            None => drop(credentials::remove_value(view.state, draft, record_key(host, ALLOWED_RECORD))),
+            None => drop(credentials::remove_value(view.state, draft, ALLOWED_ROLES.of(host).to_string())),
         }
     }
     Ok(())
@@ -352,7 +350,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         let names: Vec<String> = revoked.iter().map(ToString::to_string).collect();
         status += &format!("; revoked the keys of {}", names.join(", "));
     }
-    let has_cluster_key = Report::planned(view, draft, host, STATUS_RECORD).is_some_and(|it| it.has_cluster_key);
+    let has_cluster_key = Report::planned(view, draft, host, HOST_STATUS).is_some_and(|it| it.has_cluster_key);
     if has_cluster_key && !roles.contains("mon") {
         status += "; it stays an administrator until you rotate the cluster key and the key of client.admin";
     }
@@ -361,6 +359,6 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
 
 /// `auth own-roles`.
 pub(super) fn own(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    let record = |host: &str| view.state.keys().get(&record_key(host, ALLOWED_RECORD)).map(Record::decode);
+    let record = |host: &str| view.state.keys().get(&*ALLOWED_ROLES.of(host)).map(Record::decode);
     Ok(answer_json(&roles_of_sender(view, record)))
 }

@@ -8,7 +8,6 @@ use wire::CommandAnswer;
 
 use super::{Arguments, osd_look, output::answer_status};
 use crate::{
-    health::osds::flag_names,
     model::{
         draft::{Draft, osd_state},
         hierarchy,
@@ -179,13 +178,13 @@ fn change_flag(draft: &mut Draft, flag: ClusterFlags, on: bool) -> Result<()> {
 pub(super) fn set_flag(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let flag = arguments.flag("key");
     change_flag(draft, flag, true)?;
-    Ok(answer_status(format!("{} is set", flag_names(flag))))
+    Ok(answer_status(format!("{flag} is set")))
 }
 
 pub(super) fn unset_flag(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let flag = arguments.flag("key");
     change_flag(draft, flag, false)?;
-    Ok(answer_status(format!("{} is unset", flag_names(flag))))
+    Ok(answer_status(format!("{flag} is unset")))
 }
 
 pub(super) fn pause(_: &View<'_>, draft: &mut Draft, _: &Arguments) -> Result<CommandAnswer> {

@@ -10,7 +10,7 @@ use wire::CommandAnswer;
 use super::{Arguments, output::answer_value};
 use crate::{
     planning::view::View,
-    reports::service_map::{Daemon, EXPORT_FAILURE, LIFETIME},
+    reports::service_map::{Daemon, LIFETIME},
 };
 
 pub(crate) const BEACON: &str = "service beacon";
@@ -38,7 +38,7 @@ impl Service<'_> {
 fn services<'a>(view: &View<'a>) -> BTreeMap<&'a str, Service<'a>> {
     let mut services = BTreeMap::<&str, Service<'_>>::new();
     for ((service, name), daemon) in view.memory.service_map.0.iter() {
-        if view.now.since(daemon.at) < LIFETIME && service != EXPORT_FAILURE {
+        if view.now.since(daemon.at) < LIFETIME {
             services.entry(service).or_default().daemons.insert(name, daemon);
         }
     }

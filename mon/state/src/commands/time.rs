@@ -1,11 +1,9 @@
 //! The commands of cluster time.
 
-use std::{collections::BTreeMap, time::Duration};
-
 use map::views::timestamp;
 use replies::Decimal;
 use serde_json::{Value, json};
-use types::{EntityName, Error, Result, Time};
+use types::{Error, Result};
 use wire::CommandAnswer;
 
 use super::{
@@ -15,52 +13,9 @@ use super::{
 };
 use crate::{
     health::time::{MON_SKEW_MS_MAX, unconfirmed_step},
-    model::{
-        daemon_keys::{Enrollment, enrollment_state_key, may_report_as_daemon},
-        draft::Draft,
-        state::State,
-    },
+    model::draft::Draft,
     planning::view::{self, View},
 };
-
-/// How long a report of a wrong clock counts: two and a half intervals between readings.
-pub(crate) const REPORT_LIFETIME: Duration = Duration::from_secs(25);
-/// Hosts with a wrong clock that the leader remembers for the health report.
-const HOSTS_MAX: usize = 256;
-
-#[derive(Debug, Clone)]
-pub(crate) struct SkewReport {
-    pub at: Time,
-    pub sender: EntityName,
-    pub skew_ms: i64,
-}
-
-/// The hosts whose daemons or services have reported a wrong wall clock.
-#[derive(Debug, Clone, Default)]
-pub(crate) struct WrongClocks(pub BTreeMap<String, SkewReport>);
-
-impl WrongClocks {
-    /// Notes the report in the arguments of `mon time`. An ordinary client cannot affect the cluster's health.
-    pub fn note(&mut self, now: Time, state: &State, sender: &EntityName, arguments: &Arguments) -> Result<()> {
-        let (host, skew) = match (arguments.text_if("host"), arguments.text_if("skew_ms")) {
-            (None, None) => return Ok(()),
-            (Some(host), Some(skew)) => (host, skew),
-            _ => return Err(Error::invalid("a report of a wrong clock needs both <host> and <skew_ms>")),
-        };
-        let skew_ms =
-            skew.parse().map_err(|_| Error::invalid(format!("invalid <skew_ms> `{skew}`: expected an integer")))?;
-        let host = match state.keys().get(&enrollment_state_key(sender)) {
-            Some(stored) => Enrollment::decode(stored)?.host,
-            None if !may_report_as_daemon(state, sender) => return Ok(()),
-            None => host.replace(char::is_control, " "),
-        };
-        self.0.retain(|known, report| *known != host && now.since(report.at) < REPORT_LIFETIME);
-        if self.0.len() < HOSTS_MAX {
-            self.0.insert(host, SkewReport { at: now, sender: sender.clone(), skew_ms });
-        }
-        Ok(())
-    }
-}
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let time = view.memory.clock.at(view.now);

@@ -10,7 +10,7 @@ use wire::{CommandAnswer, PgStateFlags, PgStatistics};
 
 use super::{Arguments, arguments::parse_osd, cluster_log, output::answer_value};
 use crate::{
-    health::{self, table},
+    health::{self},
     model::{availability, hierarchy},
     planning::{
         usage,
@@ -26,23 +26,18 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
 }
 
 fn of_health(view: &View<'_>) -> Vec<Finding> {
-    let explain = |mut check: health::Check| {
-        if check.detail.iter().all(|line| line.starts_with("pg ")) {
-            health::pgs::shorten_pg_list(&mut check.detail, "`ika health detail` lists more PGs".to_owned());
+    let explain = |(check, mut problem): (&health::Condition, health::Problem)| {
+        if problem.detail.iter().all(|line| line.starts_with("pg ")) {
+            health::pgs::shorten_pg_list(&mut problem.detail, "`ika health detail` lists more PGs".to_owned());
         }
-        let known = table::find(check.code).map(|known| (known.effect, known.next));
-        let (meaning, next) = known.unwrap_or(("", "ika health detail"));
-        Finding {
-            says: format!("{}: {}: {meaning}", check.code, check.summary),
-            evidence: check.detail,
-            next: next.into(),
-        }
+        let says = format!("{}: {}: {}", check.code, problem.summary, check.effect);
+        Finding { says, evidence: problem.detail, next: check.next.into() }
     };
     health::checks(view).into_iter().map(explain).collect()
 }
 
 /// Explains a check, whether or not it is raised.
-fn of_check(view: &View<'_>, check: &table::Explanation) -> Vec<Finding> {
+fn of_check(view: &View<'_>, check: &health::Condition) -> Vec<Finding> {
     let raised = of_health(view).into_iter().find(|found| found.says.starts_with(&format!("{}: ", check.code)));
     vec![
         raised.unwrap_or_else(|| finding(format!("the monitors do not report {} now", check.code), "")),
@@ -287,7 +282,7 @@ pub(super) fn why(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswe
         ["pg", pg] => of_pg(view, pg.parse()?)?,
         ["pool", pool] => of_pool(view, pool)?,
         ["object", path] => of_object(view, path)?,
-        [code] if let Some(check) = table::find(code) => of_check(view, check),
+        [code] if let Some(check) = health::find(code) => of_check(view, check),
         _ => {
             return Err(Error::invalid(format!(
                 "invalid subject `{}`: expected health, a health check, slow, osd N, pg X.Y, pool P or object P/O",

@@ -30,18 +30,15 @@ pub(crate) fn plan_health(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         return Ok(());
     }
     let checks = health::checks(view);
-    if let Some(unlisted) = checks.iter().find(|check| !health::CODES.contains(&check.code)) {
-        return Err(Error::internal(format!("health check {} is missing from the list of codes", unlisted.code)));
-    }
-    let now: BTreeMap<&str, Severity> = checks.iter().map(|check| (check.code, check.severity)).collect();
+    let now: BTreeMap<&str, Severity> = checks.iter().map(|(check, _)| (check.code, check.severity)).collect();
     let before = known(view)?;
-    for check in &checks {
+    for (check, problem) in &checks {
         if before.get(check.code) != Some(&check.severity) {
             let level = match check.severity {
                 Severity::Warning => LogLevel::Warning,
                 Severity::Error => LogLevel::Error,
             };
-            draft.log(level, format!("Health check failed: {} ({})", check.summary, check.code));
+            draft.log(level, format!("Health check failed: {} ({})", problem.summary, check.code));
         }
     }
     for gone in before.keys().filter(|code| !now.contains_key(code.as_str())) {
@@ -55,7 +52,7 @@ pub(crate) fn plan_health(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         draft.set_key(reserved::HEALTH_KEY.to_owned(), Some(encode_json(&now)));
     }
     for (code, mute) in mutes::mutes(view.state)? {
-        let count = checks.iter().find(|check| check.code == code).map(|check| check.count);
+        let count = checks.iter().find(|(check, _)| check.code == code).map(|(_, problem)| problem.count);
         if let Some(why) = why_over(&mute, count, draft.time.confirmed_ms()) {
             draft.set_key(mutes::key(&code), None);
             draft.log(LogLevel::Info, format!("{code} is no longer muted: {why}"));

@@ -3,14 +3,12 @@
 use protection::{Goal, Level, Stage, Verdict};
 use types::{Release, Result};
 
-use super::{Check, Severity};
-use crate::{
-    planning::{
-        planner::{self, is_default_size_reduced},
-        protection::{Record, pool_shortfalls},
-        topology::{Hardware, MONITORS, hardware},
-        view::View,
-    },
+use super::Problem;
+use crate::planning::{
+    planner::{self, is_default_size_reduced},
+    protection::{Record, pool_shortfalls},
+    topology::{Hardware, MONITORS, hardware},
+    view::View,
 };
 
 /// Everything that keeps the cluster from its goal.
@@ -57,7 +55,7 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
     shortfalls
 }
 
-pub(crate) fn check(view: &View<'_>) -> Option<Check> {
+pub(super) fn check(view: &View<'_>) -> Option<Problem> {
     let find = || -> Result<(String, Vec<String>)> {
         let record = Record::of(view.state)?;
         let summary = format!("the protection goal `{}` is not met", record.goal);
@@ -68,7 +66,7 @@ pub(crate) fn check(view: &View<'_>) -> Option<Check> {
     };
     let (summary, detail) =
         find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));
-    (!detail.is_empty()).then(|| Check::new("PROTECTION_UNMET", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
 /// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen

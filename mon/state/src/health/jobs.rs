@@ -6,7 +6,7 @@ use protection::records::{
     MISSING_KEY, REPLICATION_KEY, RESTORE_KEY, RestoreProgress, RestoreStage, without_names,
 };
 
-use super::{Check, Severity};
+use super::Problem;
 use crate::planning::view::{View, below};
 
 /// One line for each `thing` whose deadline under `key` has passed.
@@ -21,25 +21,25 @@ fn missed(view: &View<'_>, key: &str, thing: &str) -> Option<Vec<String>> {
     Some(detail).filter(|detail| !detail.is_empty())
 }
 
-pub(crate) fn overdue(view: &View<'_>) -> Option<Check> {
+pub(super) fn overdue(view: &View<'_>) -> Option<Problem> {
     let detail = missed(view, DEADLINES_KEY, "job")?;
     let summary = match detail.len() {
         1 => "1 job is overdue".to_owned(),
         count => format!("{count} jobs are overdue"),
     };
-    Some(Check::new("JOB_OVERDUE", Severity::Warning, summary, detail))
+    Some(Problem::new(summary, detail))
 }
 
 /// The warning of a check that cannot be computed.
-pub(crate) fn unreadable(code: &'static str, key: &str, error: &serde_json::Error) -> Check {
+pub(crate) fn unreadable(key: &str, error: &serde_json::Error) -> Problem {
     let detail = format!("{error}; correct it, or run `ika config-key rm {key}`").replace(char::is_control, " ");
-    Check::new(code, Severity::Warning, format!("the config-key {key} is invalid"), vec![detail])
+    Problem::new(format!("the config-key {key} is invalid"), vec![detail])
 }
 
-pub(crate) fn backup_missing(view: &View<'_>) -> Option<Check> {
+pub(super) fn backup_missing(view: &View<'_>) -> Option<Problem> {
     let findings: Findings = match serde_json::from_slice(view.state.keys().get(MISSING_KEY)?) {
         Ok(findings) => findings,
-        Err(error) => return Some(unreadable("BACKUP_MISSING", MISSING_KEY, &error)),
+        Err(error) => return Some(unreadable(MISSING_KEY, &error)),
     };
     let (count, first) = (findings.count(), findings.named());
     let summary = match count {
@@ -47,15 +47,15 @@ pub(crate) fn backup_missing(view: &View<'_>) -> Option<Check> {
         count => format!("{count} sources are in no backup schedule"),
     };
     let detail = first.iter().map(|source| format!("{source} is in no schedule").replace(char::is_control, " "));
-    Some(Check { count, ..Check::new("BACKUP_MISSING", Severity::Warning, summary, detail.collect()) })
+    Some(Problem { count, ..Problem::new(summary, detail.collect()) })
 }
 
-pub(crate) fn backup_damaged(view: &View<'_>) -> Option<Check> {
+pub(super) fn backup_damaged(view: &View<'_>) -> Option<Problem> {
     let (mut count, mut detail) = (0_u64, Vec::new());
     for (key, value) in below(view, DAMAGED_PREFIX) {
         let DamagedBackups { backups, .. } = match serde_json::from_slice(value) {
             Ok(damaged) => damaged,
-            Err(error) => return Some(unreadable("BACKUP_DAMAGED", key, &error)),
+            Err(error) => return Some(unreadable(key, &error)),
         };
         count = count.saturating_add(backups.count());
         detail.extend(backups.named().iter().map(|line| line.replace(char::is_control, " ")));
@@ -65,10 +65,10 @@ pub(crate) fn backup_damaged(view: &View<'_>) -> Option<Check> {
         1 => "1 backup is damaged".to_owned(),
         count => format!("{count} backups are damaged"),
     };
-    Some(Check { count, ..Check::new("BACKUP_DAMAGED", Severity::Warning, summary, detail) })
+    Some(Problem { count, ..Problem::new(summary, detail) })
 }
 
-pub(crate) fn alerts_failing(view: &View<'_>) -> Option<Check> {
+pub(super) fn alerts_failing(view: &View<'_>) -> Option<Problem> {
     let mut detail = Vec::new();
     for (key, _) in below(view, DESTINATION_PREFIX) {
         let name = &key[DESTINATION_PREFIX.len()..];
@@ -76,7 +76,7 @@ pub(crate) fn alerts_failing(view: &View<'_>) -> Option<Check> {
         let Some(value) = view.state.keys().get(&key) else { continue };
         let Delivery { error, .. } = match serde_json::from_slice(value) {
             Ok(delivery) => delivery,
-            Err(error) => return Some(unreadable("ALERT_DELIVERY_FAILING", &key, &error)),
+            Err(error) => return Some(unreadable(&key, &error)),
         };
         detail.extend(error.map(|error| format!("destination {name}: {error}").replace(char::is_control, " ")));
     }
@@ -85,13 +85,13 @@ pub(crate) fn alerts_failing(view: &View<'_>) -> Option<Check> {
         1 => "1 destination of alerts fails".to_owned(),
         count => format!("{count} destinations of alerts fail"),
     };
-    Some(Check::new("ALERT_DELIVERY_FAILING", Severity::Warning, summary, detail))
+    Some(Problem::new(summary, detail))
 }
 
-pub(crate) fn restore_pending(view: &View<'_>) -> Option<Check> {
+pub(super) fn restore_pending(view: &View<'_>) -> Option<Problem> {
     let RestoreProgress { stage, problems, .. } = match serde_json::from_slice(view.state.keys().get(RESTORE_KEY)?) {
         Ok(restore) => restore,
-        Err(error) => return Some(unreadable("RESTORE_PENDING", RESTORE_KEY, &error)),
+        Err(error) => return Some(unreadable(RESTORE_KEY, &error)),
     };
     let state = match stage {
         RestoreStage::Restoring => "a restore of all sources is unfinished; if it has stopped, repeat its command",
@@ -105,19 +105,14 @@ pub(crate) fn restore_pending(view: &View<'_>) -> Option<Check> {
         count => format!("{state}; problems of the restore: {count}"),
     };
     let detail = problems.named().iter().map(|problem| without_names(problem).replace(char::is_control, " "));
-    Some(Check::new(
-        "RESTORE_PENDING",
-        Severity::Warning,
-        summary,
-        [state.to_owned()].into_iter().chain(detail).collect(),
-    ))
+    Some(Problem::new(summary, [state.to_owned()].into_iter().chain(detail).collect()))
 }
 
-pub(crate) fn replication_behind(view: &View<'_>) -> Option<Check> {
+pub(super) fn replication_behind(view: &View<'_>) -> Option<Problem> {
     let detail = missed(view, REPLICATION_KEY, "rule")?;
     let summary = match detail.len() {
         1 => "1 bucket replication rule fails or is late".to_owned(),
         count => format!("{count} bucket replication rules fail or are late"),
     };
-    Some(Check::new("S3_REPLICATION_BEHIND", Severity::Warning, summary, detail))
+    Some(Problem::new(summary, detail))
 }

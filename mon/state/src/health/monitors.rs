@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use types::{MonId, Release};
 
-use super::{Check, Severity, plural};
+use super::{Problem, plural};
 use crate::{
     model::{crashes, roster::Roster},
     planning::view::{self, View},
 };
 
-pub(super) fn mon_down(view: &View<'_>) -> Option<Check> {
+pub(super) fn mon_down(view: &View<'_>) -> Option<Problem> {
     let monitors = &view.map.map().monitors;
     let quorum = &view.memory.quorum.members;
     if quorum.is_empty() || monitors.iter().all(|(id, _)| quorum.contains(id)) {
@@ -30,34 +30,29 @@ pub(super) fn mon_down(view: &View<'_>) -> Option<Check> {
     let state = if are_new { "are new and have yet to join" } else { "down" };
     let summary =
         format!("{}/{} mons {state}, quorum {}", detail.len(), monitors.len(), view::quorum_names(view).join(","));
-    Some(Check::new("MON_DOWN", Severity::Warning, summary, detail))
+    Some(Problem::new(summary, detail))
 }
 
 /// One monitor is a choice for a single host. Two lose their quorum twice as often.
-pub(super) fn mon_too_few(view: &View<'_>) -> Option<Check> {
+pub(super) fn mon_too_few(view: &View<'_>) -> Option<Problem> {
     (view.map.monitors.len() == 2).then(|| {
         let summary = "the cluster has 2 monitors and loses its quorum if either one stops".to_owned();
         let detail =
             "add a third monitor; a managed host needs a token from `ika auth join-token --monitor` to run one";
-        Check::new("MON_TOO_FEW", Severity::Warning, summary, vec![detail.to_owned()])
+        Problem::new(summary, vec![detail.to_owned()])
     })
 }
 
-pub(super) fn mgr_down(view: &View<'_>) -> Option<Check> {
+pub(super) fn mgr_down(view: &View<'_>) -> Option<Problem> {
     let managers = &view.map.map().managers;
     // A cluster without any OSD has nothing to collect and is not blamed for having no manager.
     if managers.active.is_some() || view.map.map().osds.is_empty() {
         return None;
     }
-    Some(Check::new(
-        "MGR_DOWN",
-        Severity::Warning,
-        "no active mgr".to_owned(),
-        vec!["no manager is sending beacons".to_owned()],
-    ))
+    Some(Problem::new("no active mgr".to_owned(), vec!["no manager is sending beacons".to_owned()]))
 }
 
-pub(super) fn recent_crash(view: &View<'_>) -> Option<Check> {
+pub(super) fn recent_crash(view: &View<'_>) -> Option<Problem> {
     let crashes: Vec<_> = crashes::recent(view.state, view.memory.clock.at(view.now).earliest_ms()).collect();
     let daemons: BTreeSet<&str> = crashes.iter().map(|crash| crash.entity_name.as_str()).collect();
     let line = |crash: &crashes::Crash| {
@@ -66,25 +61,26 @@ pub(super) fn recent_crash(view: &View<'_>) -> Option<Check> {
     };
     let summary = format!("{} recently crashed", plural(daemons.len(), "daemon has", "daemons have"));
     let detail = crashes.iter().map(line).collect();
-    (!crashes.is_empty()).then(|| Check::new("RECENT_CRASH", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
-pub(crate) fn other_history(view: &View<'_>) -> Option<Check> {
-    let lineage = &view.memory.lineage;
-    let detail: Vec<String> = lineage.conflicts(view.now).map(|(_, conflict)| conflict.to_owned()).collect();
-    if let Err(behind) = lineage.check_monitors(view.now, view.map) {
-        return Some(Check::new("MON_BEHIND", Severity::Error, behind.message, detail));
-    }
-    let summary = format!(
-        "{} OSD(s) have another history than the monitors, and stay down; replace them, or keep their data with \
-         `ika mon rebuild --from-osds`",
-        detail.len()
-    );
-    (!detail.is_empty()).then(|| Check::new("OSD_OTHER_HISTORY", Severity::Error, summary, detail))
+fn conflicts(view: &View<'_>) -> Vec<String> {
+    view.memory.lineage.conflicts(view.now).map(|(_, conflict)| conflict.to_owned()).collect()
+}
+
+pub(super) fn behind(view: &View<'_>) -> Option<Problem> {
+    Problem::of(view.memory.lineage.check_monitors(view.now, view.map).err()?.message, conflicts(view))
+}
+
+pub(super) fn other_history(view: &View<'_>) -> Option<Problem> {
+    view.memory.lineage.check_monitors(view.now, view.map).ok()?;
+    let what = "OSD(s) have another history than the monitors, and stay down; replace them, or keep their data with \
+                `ika mon rebuild --from-osds`";
+    Problem::counted(what, conflicts(view))
 }
 
 /// All daemons are upgraded, but the gate is still low.
-pub(crate) fn upgrade_finished(view: &View<'_>) -> Option<Check> {
+pub(super) fn upgrade_finished(view: &View<'_>) -> Option<Problem> {
     let current = Release::CURRENT;
     if view.map.daemons_support(current) {
         return None;
@@ -95,15 +91,14 @@ pub(crate) fn upgrade_finished(view: &View<'_>) -> Option<Check> {
             format!("all daemons run release {current}, but require_osd_release is {}", view.map.require_osd_release);
         let detail =
             format!("run `ika osd require-osd-release {current}` to complete the upgrade; this cannot be undone");
-        Check::new("OSD_UPGRADE_FINISHED", Severity::Warning, summary, vec![detail])
+        Problem::new(summary, vec![detail])
     })
 }
 
 /// Daemons that try to join with a release below the gate. Programs of the first release do not log the refusal.
-pub(crate) fn old_daemons(view: &View<'_>) -> Option<Check> {
+pub(super) fn old_daemons(view: &View<'_>) -> Option<Problem> {
     let required = view.map.require_osd_release;
     let line = |(name, release)| format!("{name} runs release {release}; upgrade it to release {required} or later");
     let detail: Vec<String> = view.memory.releases.refused(view.now).map(line).collect();
-    let summary = format!("{} daemon(s) are refused because they are older than require_osd_release", detail.len());
-    (!detail.is_empty()).then(|| Check::new("DAEMON_OLD_VERSION", Severity::Warning, summary, detail))
+    Problem::counted("daemon(s) are refused because they are older than require_osd_release", detail)
 }

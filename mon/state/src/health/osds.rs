@@ -1,12 +1,12 @@
 //! Health checks of OSDs and their devices.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use map::ClusterFlags;
 use types::{OsdId, PgId};
 use wire::SlowOsd;
 
-use super::{Check, Severity, plural};
+use super::{Problem, plural};
 use crate::{
     model::state::reserved::ROLLBACK_PREFIX,
     planning::{
@@ -19,7 +19,7 @@ use crate::{
     },
 };
 
-pub(super) fn osd_down(view: &View<'_>) -> Option<Check> {
+pub(super) fn osd_down(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let detail: Vec<String> = map
         .osds
@@ -30,11 +30,10 @@ pub(super) fn osd_down(view: &View<'_>) -> Option<Check> {
             None => format!("osd.{id} (host={}) is down", osd.host),
         })
         .collect();
-    let summary = format!("{} down", plural(detail.len(), "osds", "osds"));
-    (!detail.is_empty()).then(|| Check::new("OSD_DOWN", Severity::Warning, summary, detail))
+    Problem::counted("osds down", detail)
 }
 
-pub(super) fn osd_host_down(view: &View<'_>) -> Option<Check> {
+pub(super) fn osd_host_down(view: &View<'_>) -> Option<Problem> {
     let mut hosts: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     for osd in view.map.map().osds.values().filter(|osd| osd.is_in()) {
         let (count, up) = hosts.entry(osd.host.as_str()).or_default();
@@ -47,27 +46,27 @@ pub(super) fn osd_host_down(view: &View<'_>) -> Option<Check> {
         .map(|(host, (count, _))| format!("host {host} ({}) is down", plural(*count, "osd", "osds")))
         .collect();
     let summary = format!("{} down", plural(detail.len(), "host", "hosts"));
-    (!detail.is_empty()).then(|| Check::new("OSD_HOST_DOWN", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
-pub(super) fn osdmap_flags(view: &View<'_>) -> Option<Check> {
+pub(super) fn osdmap_flags(view: &View<'_>) -> Option<Problem> {
     let flags = view.map.map().flags;
     if flags == ClusterFlags::default() {
         return None;
     }
-    let names = flag_names(flags);
+    let names = flags.to_string();
     let detail = names.split(',').map(|name| format!("flag {name} is set")).collect();
-    Some(Check::new("OSDMAP_FLAGS", Severity::Warning, format!("{names} flag(s) set"), detail))
+    Some(Problem::new(format!("{names} flag(s) set"), detail))
 }
 
-pub(super) fn osd_flags(view: &View<'_>) -> Option<Check> {
+pub(super) fn osd_flags(view: &View<'_>) -> Option<Problem> {
     let flagged = view.map.map().osds.iter().filter(|(_, osd)| osd.flags != ClusterFlags::default());
     let detail: Vec<String> = flagged.map(|(id, osd)| format!("osd.{id} has flags {}", osd.flags)).collect();
     let summary = format!("{} per-OSD flags set", plural(detail.len(), "OSD has", "OSDs have"));
-    (!detail.is_empty()).then(|| Check::new("OSD_FLAGS", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
-pub(super) fn too_few_osds(view: &View<'_>) -> Option<Check> {
+pub(super) fn too_few_osds(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let largest = map.pools.values().map(|pool| pool.size).max().unwrap_or(0);
     let wanted = usize::try_from(largest.max(view.settings.pool_default_size())).unwrap_or(usize::MAX);
@@ -75,20 +74,20 @@ pub(super) fn too_few_osds(view: &View<'_>) -> Option<Check> {
         return None;
     }
     let summary = format!("OSD count {} < osd_pool_default_size {wanted}", map.osds.len());
-    Some(Check::new("TOO_FEW_OSDS", Severity::Warning, summary.clone(), vec![summary]))
+    Some(Problem::new(summary.clone(), vec![summary]))
 }
 
-pub(super) fn slow_ops(view: &View<'_>) -> Option<Check> {
+pub(super) fn slow_ops(view: &View<'_>) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     let slow: Vec<_> = digest.osds.iter().filter(|osd| osd.slow_ops > 0).collect();
     let total: u64 = slow.iter().map(|osd| u64::from(osd.slow_ops)).sum();
     let detail: Vec<String> = slow.iter().map(|osd| format!("osd.{} has {} slow ops", osd.osd, osd.slow_ops)).collect();
     let summary = format!("{total} slow ops, {} affected", plural(detail.len(), "osd", "osds"));
-    (!detail.is_empty()).then(|| Check::new("SLOW_OPS", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
 /// Ceph knows no such check: a device that is not dead but far slower than its like slows down everybody who writes to it.
-pub(super) fn osd_slow_device(view: &View<'_>) -> Option<Check> {
+pub(super) fn osd_slow_device(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let line = |slow: &SlowOsd| super::symptoms::describe_slow_device(map, slow);
     let slow_osds = view.fresh_digest().into_iter().flat_map(|digest| &digest.slow_osds);
@@ -106,21 +105,19 @@ pub(super) fn osd_slow_device(view: &View<'_>) -> Option<Check> {
         lines.entry(osd).and_modify(|line| *line = format!("{line}; {step}")).or_insert(step);
     }
     let detail: Vec<String> = lines.into_values().collect();
-    let summary = format!("{} have a much slower device than their peers", plural(detail.len(), "osd(s)", "osd(s)"));
-    (!detail.is_empty()).then(|| Check::new("OSD_SLOW_DEVICE", Severity::Warning, summary, detail))
+    Problem::counted("osd(s) have a much slower device than their peers", detail)
 }
 
 /// Names the OSDs whose weight is lowered.
-pub(crate) fn capacity_lost(view: &View<'_>) -> Option<Check> {
+pub(super) fn capacity_lost(view: &View<'_>) -> Option<Problem> {
     let line = |(osd, weight): (OsdId, u32)| {
         format!("osd.{osd} has {}/8 of its weight, until its file system has more free space", weight / STEP)
     };
     let detail = lowered(view).map_or_else(|error| vec![error.message], |all| all.into_iter().map(line).collect());
-    let summary = format!("{} OSD(s) have lost capacity, and ika moves data off them", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_CAPACITY_LOST", Severity::Warning, summary, detail))
+    Problem::counted("OSD(s) have lost capacity, and ika moves data off them", detail)
 }
 
-pub(crate) fn rolled_back(view: &View<'_>) -> Option<Check> {
+pub(super) fn rolled_back(view: &View<'_>) -> Option<Problem> {
     let mut detail = Vec::new();
     for (key, stored) in view.state.keys().range(ROLLBACK_PREFIX.to_owned()..) {
         let Some(osd) = key.strip_prefix(ROLLBACK_PREFIX) else { break };
@@ -141,12 +138,11 @@ pub(crate) fn rolled_back(view: &View<'_>) -> Option<Check> {
             Err(error) => detail.push(error.message),
         }
     }
-    let summary = format!("{} OSD(s) returned from an older copy; acknowledged writes may be lost", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_ROLLED_BACK", Severity::Warning, summary, detail))
+    Problem::counted("OSD(s) returned from an older copy; acknowledged writes may be lost", detail)
 }
 
 /// Omits the devices that the manager has found slower than their peers, which `OSD_SLOW_DEVICE` names.
-pub(crate) fn very_slow(view: &View<'_>) -> Option<Check> {
+pub(super) fn very_slow(view: &View<'_>) -> Option<Problem> {
     let (digest, mut detail) = (view.fresh_digest()?, Vec::new());
     for (osd, episode) in &view.memory.symptoms.very_slow.0 {
         if episode.last_slow.since(episode.began) >= SLOW_AFTER && digest.slow_osds.iter().all(|slow| slow.osd != *osd)
@@ -157,11 +153,10 @@ pub(crate) fn very_slow(view: &View<'_>) -> Option<Check> {
             ));
         }
     }
-    let summary = format!("{} osd(s) have a very slow device", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_VERY_SLOW", Severity::Warning, summary, detail))
+    Problem::counted("osd(s) have a very slow device", detail)
 }
 
-pub(crate) fn cluster_network(view: &View<'_>) -> Option<Check> {
+pub(super) fn cluster_network(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let subnets = map.cluster_network()?;
     let lines = map.up_osds().filter_map(|(osd, state)| match map.cluster_address(osd) {
@@ -172,16 +167,5 @@ pub(crate) fn cluster_network(view: &View<'_>) -> Option<Check> {
         None => Some(format!("osd.{osd} on {} has reported no address in {subnets}", state.host)),
     });
     let detail: Vec<String> = lines.collect();
-    let summary = format!("{} OSD(s) replicate over the public network instead of the cluster network", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_CLUSTER_NETWORK", Severity::Warning, summary, detail))
-}
-
-/// The flags' names, separated by commas.
-pub(crate) fn flag_names(flags: ClusterFlags) -> String {
-    let mut names = String::new();
-    for (name, _) in ClusterFlags::NAMES.iter().filter(|(_, flag)| flags.contains(*flag)) {
-        let comma = if names.is_empty() { "" } else { "," };
-        write!(names, "{comma}{name}").expect("a string takes every text");
-    }
-    names
+    Problem::counted("OSD(s) replicate over the public network instead of the cluster network", detail)
 }

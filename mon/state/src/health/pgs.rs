@@ -4,7 +4,7 @@ use map::{LostPg, fs::FsMap, views::timestamp};
 use types::{OsdId, PgId};
 use wire::{PgStateFlags, PgStatistics};
 
-use super::{Check, DETAIL_MAX, Severity, inactive};
+use super::{DETAIL_MAX, Problem, inactive};
 use crate::planning::{
     shared_devices::{device_with_two, devices, records},
     view::{View, pool_name},
@@ -14,7 +14,7 @@ use crate::planning::{
 const PG_EXAMPLES_MAX: usize = 5;
 
 /// Nobody knows how the placement groups are. Ceph shows them as `unknown` under PG_AVAILABILITY.
-pub(super) fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
+pub(super) fn pg_statistics_stale(view: &View<'_>) -> Option<Problem> {
     if view.fresh_digest().is_some() || view.pg_count() == 0 {
         return None;
     }
@@ -23,7 +23,7 @@ pub(super) fn pg_statistics_stale(view: &View<'_>) -> Option<Check> {
         None => "no manager has sent PG statistics since the last monitor election or change of managers".to_owned(),
     };
     let summary = format!("state of {} pgs unknown", view.pg_count());
-    Some(Check::new("MGR_DIGEST_STALE", Severity::Warning, summary, vec![sentence]))
+    Some(Problem::new(summary, vec![sentence]))
 }
 
 pub(crate) fn describe(view: &View<'_>, row: &PgStatistics) -> String {
@@ -39,13 +39,7 @@ pub(crate) fn describe(view: &View<'_>, row: &PgStatistics) -> String {
 }
 
 /// One check over the groups for whose state `is` holds; the states' counts decide, the listed groups are the detail.
-pub(crate) fn pg_check(
-    view: &View<'_>,
-    code: &'static str,
-    severity: Severity,
-    what: &str,
-    is: impl Fn(PgStateFlags) -> bool,
-) -> Option<Check> {
+pub(crate) fn pg_check(view: &View<'_>, what: &str, is: impl Fn(PgStateFlags) -> bool) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     let count: u64 = digest.pg_states.iter().filter(|(state, _)| is(*state)).map(|(_, count)| u64::from(*count)).sum();
     if count == 0 {
@@ -53,7 +47,7 @@ pub(crate) fn pg_check(
     }
     let rows = digest.pgs_not_clean.iter().filter(|row| is(row.state));
     let detail: Vec<String> = rows.map(|row| describe(view, row)).take(DETAIL_MAX).collect();
-    Some(Check { code, severity, summary: format!("{what}: {count} pgs {}", pg_words(view, &is)), count, detail })
+    Some(Problem { summary: format!("{what}: {count} pgs {}", pg_words(view, &is)), count, detail })
 }
 
 /// `undersized, degraded`: the words that occur among the groups for which `is` holds.
@@ -71,7 +65,7 @@ fn pg_words(view: &View<'_>, is: &impl Fn(PgStateFlags) -> bool) -> String {
 }
 
 /// Shortens the detail of a [`pg_check`] to [`PG_EXAMPLES_MAX`] PGs and the number of the others.
-fn keep_examples(mut check: Check) -> Check {
+fn keep_examples(mut check: Problem) -> Problem {
     let more = check.count.saturating_sub(PG_EXAMPLES_MAX as u64);
     let rest = format!("{more} more {}; `ika pg ls` lists all PGs", if more == 1 { "PG" } else { "PGs" });
     shorten_pg_list(&mut check.detail, rest);
@@ -86,12 +80,12 @@ pub(crate) fn shorten_pg_list(lines: &mut Vec<String>, rest: String) {
     }
 }
 
-pub(super) fn pg_availability(view: &View<'_>) -> Option<Check> {
+pub(super) fn pg_availability(view: &View<'_>) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     let reported: u64 = digest.pg_states.iter().map(|(_, count)| u64::from(*count)).sum();
     let unknown = view.pg_count().saturating_sub(reported);
     let is = |state: PgStateFlags| !state.contains(PgStateFlags::ACTIVE) || state.contains(PgStateFlags::STALE);
-    let known = pg_check(view, "PG_AVAILABILITY", Severity::Warning, "Reduced data availability", is);
+    let known = pg_check(view, "Reduced data availability", is);
     let known = known.map(keep_examples).map(|mut check| {
         let inactive: Vec<&PgStatistics> = digest.pgs_not_clean.iter().filter(|row| is(row.state)).collect();
         let is_partial = (inactive.len() as u64) < check.count;
@@ -108,32 +102,28 @@ pub(super) fn pg_availability(view: &View<'_>) -> Option<Check> {
         (None, unknown) => {
             let summary = format!("Reduced data availability: {unknown} pgs unknown");
             let detail = vec![format!("{unknown} pgs have not been reported by any OSD")];
-            Some(Check { code: "PG_AVAILABILITY", severity: Severity::Warning, summary, count: unknown, detail })
+            Some(Problem { summary, count: unknown, detail })
         }
     }
 }
 
-pub(super) fn pg_degraded(view: &View<'_>) -> Option<Check> {
+pub(super) fn pg_degraded(view: &View<'_>) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     let what = format!("Degraded data redundancy: {}/{} objects degraded", digest.degraded_copies, digest.copies);
-    pg_check(view, "PG_DEGRADED", Severity::Warning, &what, |state| {
-        state.contains(PgStateFlags::DEGRADED) || state.contains(PgStateFlags::UNDERSIZED)
-    })
-    .map(keep_examples)
+    pg_check(view, &what, |state| state.contains(PgStateFlags::DEGRADED) || state.contains(PgStateFlags::UNDERSIZED))
+        .map(keep_examples)
 }
 
-pub(super) fn pg_damaged(view: &View<'_>) -> Option<Check> {
-    pg_check(view, "PG_DAMAGED", Severity::Error, "Possible data damage", |state| {
-        state.contains(PgStateFlags::INCONSISTENT)
-    })
+pub(super) fn pg_damaged(view: &View<'_>) -> Option<Problem> {
+    pg_check(view, "Possible data damage", |state| state.contains(PgStateFlags::INCONSISTENT))
 }
 
-pub(super) fn pg_diverged(view: &View<'_>) -> Option<Check> {
+pub(super) fn pg_diverged(view: &View<'_>) -> Option<Problem> {
     let what = "Replicas have conflicting writes, as after a disk has returned from an older copy";
-    pg_check(view, "PG_DIVERGED", Severity::Error, what, |state| state.contains(PgStateFlags::DIVERGED))
+    pg_check(view, what, |state| state.contains(PgStateFlags::DIVERGED))
 }
 
-pub(super) fn osd_scrub_errors(view: &View<'_>) -> Option<Check> {
+pub(super) fn osd_scrub_errors(view: &View<'_>) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     if digest.scrub_errors == 0 {
         return None;
@@ -142,12 +132,12 @@ pub(super) fn osd_scrub_errors(view: &View<'_>) -> Option<Check> {
     let rows = digest.pgs_not_clean.iter().filter(|row| errors(row) > 0);
     let detail = rows.map(|row| format!("pg {} has {} inconsistent objects", row.pg, errors(row))).collect();
     let summary = format!("{} scrub errors", digest.scrub_errors);
-    let mut check = Check::new("OSD_SCRUB_ERRORS", Severity::Error, summary, detail);
+    let mut check = Problem::new(summary, detail);
     check.count = digest.scrub_errors;
     Some(check)
 }
 
-pub(super) fn object_unfound(view: &View<'_>) -> Option<Check> {
+pub(super) fn object_unfound(view: &View<'_>) -> Option<Problem> {
     let digest = view.fresh_digest()?;
     if digest.unfound_objects == 0 {
         return None;
@@ -155,7 +145,7 @@ pub(super) fn object_unfound(view: &View<'_>) -> Option<Check> {
     let rows = digest.pgs_not_clean.iter().filter(|row| row.unfound_objects > 0);
     let detail = rows.map(|row| format!("pg {} has {} unfound objects", row.pg, row.unfound_objects)).collect();
     let summary = format!("{} objects unfound", digest.unfound_objects);
-    let mut check = Check::new("OBJECT_UNFOUND", Severity::Error, summary, detail);
+    let mut check = Problem::new(summary, detail);
     check.count = digest.unfound_objects;
     Some(check)
 }
@@ -169,13 +159,14 @@ pub(crate) fn inactive_pgs<'a>(view: &'a View<'_>) -> impl Iterator<Item = PgId>
 }
 
 /// Reports the PGs whose former OSDs still serve beside another OSD of their device.
-pub(crate) fn shared_device(view: &View<'_>) -> Option<Check> {
-    let warn = |summary, detail| Check::new("PG_SHARED_DEVICE", Severity::Warning, summary, detail);
+pub(super) fn shared_device(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let devices = match records(view.state, None) {
         Ok(records) if records.is_empty() => return None,
         Ok(records) => devices(map, records),
-        Err(error) => return Some(warn("a record of a shared device is invalid".to_owned(), vec![error.message])),
+        Err(error) => {
+            return Some(Problem::new("a record of a shared device is invalid".to_owned(), vec![error.message]));
+        }
     };
     let line = |pg: &PgId| {
         let acting: Vec<OsdId> = view.map.place(*pg).acting.into_iter().flatten().collect();
@@ -183,10 +174,10 @@ pub(crate) fn shared_device(view: &View<'_>) -> Option<Check> {
         Some(format!("pg {pg} has two copies on one device, which {} share", device.names()))
     };
     let detail: Vec<String> = map.pg_temp.keys().filter_map(line).collect();
-    (!detail.is_empty()).then(|| warn(format!("{} pg(s) with two copies on one device", detail.len()), detail))
+    Problem::counted("pg(s) with two copies on one device", detail)
 }
 
-pub(crate) fn data_lost(view: &View<'_>) -> Option<Check> {
+pub(super) fn data_lost(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     map.lost_pgs().next()?;
     // `MDS_DAMAGE` reports a file system map that cannot be read.
@@ -198,5 +189,5 @@ pub(crate) fn data_lost(view: &View<'_>) -> Option<Check> {
         format!("pg {pg} in pool '{pool}'{user} {event} at {}", timestamp(recreated_ms))
     };
     let detail: Vec<String> = map.lost_pgs().map(describe).collect();
-    Some(Check::new("PG_DATA_LOST", Severity::Warning, format!("{} pg(s) lost their data", detail.len()), detail))
+    Some(Problem::new(format!("{} pg(s) lost their data", detail.len()), detail))
 }

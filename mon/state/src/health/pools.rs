@@ -1,9 +1,11 @@
 //! Health checks of pools.
 
+use std::cmp::Ordering;
+
 use map::PoolFlags;
 use types::PoolId;
 
-use super::{Check, Severity, pgs::inactive_pgs, plural};
+use super::{Problem, pgs::inactive_pgs, plural};
 use crate::{
     model::availability,
     planning::{
@@ -15,7 +17,7 @@ use crate::{
 
 /// Warns while the default pool size is below three, as `ika up` sets it for one or two OSDs. A small size that the
 /// operator chose for a single pool is not reported.
-pub(super) fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_low_redundancy(view: &View<'_>) -> Option<Problem> {
     const SAFE_SIZE: u32 = 3;
     let map = view.map.map();
     if view.settings.pool_default_size() >= SAFE_SIZE || super::goal::accepts_default_size(view) {
@@ -45,11 +47,11 @@ pub(super) fn pool_low_redundancy(view: &View<'_>) -> Option<Check> {
     let pools = map.pools.values().filter(|pool| pool.size < SAFE_SIZE);
     let detail: Vec<String> = pools.map(|pool| line((&pool.name, pool.size))).collect();
     let summary = format!("{} fewer than 3 replicas", plural(detail.len(), "pool has", "pools have"));
-    (!detail.is_empty()).then(|| Check::new("POOL_LOW_REDUNDANCY", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
 /// Ceph: a pool that holds objects says what it is for, so that nobody takes it for another use or for a forgotten one.
-pub(super) fn pool_app_not_enabled(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_app_not_enabled(view: &View<'_>) -> Option<Problem> {
     let objects = usage::pool_sums(view);
     let is_used = |id: &PoolId| objects.get(id).is_some_and(|(objects, _)| *objects > 0);
     let untold = view.map.map().pools.iter().filter(|(id, pool)| pool.applications.is_empty() && is_used(id));
@@ -59,11 +61,11 @@ pub(super) fn pool_app_not_enabled(view: &View<'_>) -> Option<Check> {
         })
         .collect();
     let summary = format!("application not enabled on {}", plural(detail.len(), "pool(s)", "pool(s)"));
-    (!detail.is_empty()).then(|| Check::new("POOL_APP_NOT_ENABLED", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
 /// Pools whose CRUSH rule yields fewer OSDs than `min_size`. A cluster without OSDs has `TOO_FEW_OSDS` instead.
-pub(super) fn pool_unplaceable(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_unplaceable(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     if map.osds.is_empty() {
         return None;
@@ -73,20 +75,18 @@ pub(super) fn pool_unplaceable(view: &View<'_>) -> Option<Check> {
         Some(format!("pool '{}' has PGs with fewer OSDs than min_size {}: {cause}", pool.name, pool.write_min_size()))
     };
     let detail: Vec<String> = map.pools.values().filter_map(|pool| line(pool)).collect();
-    let summary = format!("{} pool(s) cannot be placed by CRUSH", detail.len());
-    (!detail.is_empty()).then(|| Check::new("POOL_UNPLACEABLE", Severity::Warning, summary, detail))
+    Problem::counted("pool(s) cannot be placed by CRUSH", detail)
 }
 
-pub(super) fn pool_full(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_full(view: &View<'_>) -> Option<Problem> {
     let full = view.map.map().pools.values().filter(|pool| pool.flags.contains(PoolFlags::FULL_QUOTA));
     let detail: Vec<String> =
         full.map(|pool| format!("pool '{}' is full (reached its quota{})", pool.name, quotas::bounds(pool))).collect();
-    let summary = format!("{} full", plural(detail.len(), "pool(s)", "pool(s)"));
-    (!detail.is_empty()).then(|| Check::new("POOL_FULL", Severity::Warning, summary, detail))
+    Problem::counted("pool(s) full", detail)
 }
 
 /// Pools that are far from the number of placement groups that fits them, where only the operator can change that.
-pub(super) fn pool_pg_num(view: &View<'_>, code: &'static str) -> Option<Check> {
+pub(super) fn pool_pg_num(view: &View<'_>, side: Ordering) -> Option<Problem> {
     let map = view.map.map();
     let is_watched = |pool: &map::Pool| matches!(Wishes::of_pool(pool).mode, Mode::Warn | Mode::Auto);
     if map.osds.len() < autoscale::WARNING_OSDS_MIN && !map.pools.values().any(|pool| is_watched(pool)) {
@@ -94,8 +94,7 @@ pub(super) fn pool_pg_num(view: &View<'_>, code: &'static str) -> Option<Check> 
     }
     let line = |proposal: &Proposal| {
         let pool = map.pools.get(&proposal.pool).filter(|pool| autoscale::needs_operator(view, proposal, pool))?;
-        let is_few = pool.pg_num_target() < proposal.pg_num;
-        (is_few == (code == "POOL_TOO_FEW_PGS")).then(|| {
+        ((pool.pg_num_target() < proposal.pg_num) == side.is_lt()).then(|| {
             let (name, now, then) = (&pool.name, pool.pg_num_target(), proposal.pg_num);
             format!(
                 "pool '{name}' has {now} placement groups, should have {then}; run `osd pool set {name} pg_num {then}`"
@@ -103,13 +102,13 @@ pub(super) fn pool_pg_num(view: &View<'_>, code: &'static str) -> Option<Check> 
         })
     };
     let detail: Vec<String> = autoscale::proposals(view)?.iter().filter_map(line).collect();
-    let word = if code == "POOL_TOO_FEW_PGS" { "few" } else { "many" };
-    let summary = format!("{} with too {word} placement groups", plural(detail.len(), "pool(s)", "pool(s)"));
-    (!detail.is_empty()).then(|| Check::new(code, Severity::Warning, summary, detail))
+    let word = if side.is_lt() { "few" } else { "many" };
+    let summary = format!("{} pool(s) with too {word} placement groups", detail.len());
+    Problem::of(summary, detail)
 }
 
 /// Shown for as long as somebody can still decide otherwise, or has to decide.
-pub(super) fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_failure_domain(view: &View<'_>) -> Option<Problem> {
     let wait = view.settings.failure_domain_widens_after();
     let then = match wait.as_secs() {
         0 => String::new(),
@@ -139,6 +138,5 @@ pub(super) fn pool_failure_domain(view: &View<'_>) -> Option<Check> {
         format!("pool '{}' has failure domain osd, although there are enough hosts: {obstacle}", pool.name)
     });
     let detail: Vec<String> = failure_domain::proposals(view).into_iter().map(line).chain(too_large).collect();
-    let summary = format!("{} could use host as the failure domain", plural(detail.len(), "pool(s)", "pool(s)"));
-    (!detail.is_empty()).then(|| Check::new("POOL_FAILURE_DOMAIN", Severity::Warning, summary, detail))
+    Problem::counted("pool(s) could use host as the failure domain", detail)
 }

@@ -7,9 +7,8 @@ use types::OsdId;
 use wire::{OverduePgs, PgStateFlags, PgStatistics};
 
 use super::{
-    Check, Severity,
+    Problem,
     pgs::{describe, pg_check},
-    plural,
 };
 use crate::planning::{
     usage,
@@ -24,27 +23,27 @@ const MON_FREE_BYTES_CRITICAL: u64 = 192 << 20;
 /// Ceph's `mon_osd_warn_num_repaired`.
 const DAMAGED_OBJECTS_MAX: u64 = 10;
 
-pub(crate) fn checks(view: &View<'_>) -> impl Iterator<Item = Option<Check>> {
-    let digest = view.fresh_digest();
-    [
-        mon_disk(view, "MON_DISK_LOW", Severity::Warning, MON_FREE_BYTES_LOW),
-        mon_disk(view, "MON_DISK_CRIT", Severity::Error, MON_FREE_BYTES_CRITICAL),
-        too_many_pgs(view),
-        too_many_repairs(view),
-        damaged_metadata(view),
-        pg_check(view, "PG_BACKFILL_FULL", Severity::Warning, "Low space is blocking backfill", |state| {
-            state.contains(PgStateFlags::BACKFILL_TOOFULL)
-        }),
-        pg_recovery_full(view),
-        pool_near_full(view),
-        pool_backfillfull(view),
-        digest.and_then(|digest| overdue("PG_NOT_SCRUBBED", "scrubbed", &digest.not_scrubbed)),
-        digest.and_then(|digest| overdue("PG_NOT_DEEP_SCRUBBED", "deep-scrubbed", &digest.not_deep_scrubbed)),
-    ]
-    .into_iter()
+pub(super) fn mon_disk_low(view: &View<'_>) -> Option<Problem> {
+    mon_disk(view, "low", MON_FREE_BYTES_LOW)
 }
 
-fn mon_disk(view: &View<'_>, code: &'static str, severity: Severity, free_min: u64) -> Option<Check> {
+pub(super) fn mon_disk_critical(view: &View<'_>) -> Option<Problem> {
+    mon_disk(view, "very low", MON_FREE_BYTES_CRITICAL)
+}
+
+pub(super) fn pg_backfill_full(view: &View<'_>) -> Option<Problem> {
+    pg_check(view, "Low space is blocking backfill", |state| state.contains(PgStateFlags::BACKFILL_TOOFULL))
+}
+
+pub(super) fn not_scrubbed(view: &View<'_>) -> Option<Problem> {
+    overdue("scrubbed", &view.fresh_digest()?.not_scrubbed)
+}
+
+pub(super) fn not_deep_scrubbed(view: &View<'_>) -> Option<Problem> {
+    overdue("deep-scrubbed", &view.fresh_digest()?.not_deep_scrubbed)
+}
+
+fn mon_disk(view: &View<'_>, degree: &str, free_min: u64) -> Option<Problem> {
     let low = view.memory.vitals.iter().filter(|(_, vitals)| vitals.free_bytes < free_min);
     let (names, detail): (Vec<String>, Vec<String>) = low
         .map(|(id, vitals)| {
@@ -54,22 +53,21 @@ fn mon_disk(view: &View<'_>, code: &'static str, severity: Severity, free_min: u
         })
         .unzip();
     let verb = if names.len() == 1 { "is" } else { "are" };
-    let degree = if severity == Severity::Error { "very low" } else { "low" };
     let summary = format!("mon {} {verb} {degree} on available space", names.join(","));
-    (!names.is_empty()).then(|| Check::new(code, severity, summary, detail))
+    Problem::of(summary, detail)
 }
 
 /// Pool creation enforces the same limit, so this appears after OSDs were removed or the limit was lowered.
-fn too_many_pgs(view: &View<'_>) -> Option<Check> {
+pub(super) fn too_many_pgs(view: &View<'_>) -> Option<Problem> {
     let replicas: u64 = view.map.pools.values().map(|pool| u64::from(pool.pg_num) * u64::from(pool.size)).sum();
     let per_osd = replicas / (view.map.in_osds().count() as u64).max(view.settings.pool_default_size().into());
     let limit = u64::from(view.settings.pgs_per_osd_max());
     let summary = format!("too many PGs per OSD ({per_osd} > max {limit})");
     let advice = "add OSDs, lower pg_num of large pools, or raise mon_max_pg_per_osd".to_owned();
-    (per_osd > limit).then(|| Check::new("TOO_MANY_PGS", Severity::Warning, summary, vec![advice]))
+    (per_osd > limit).then(|| Problem::new(summary, vec![advice]))
 }
 
-fn too_many_repairs(view: &View<'_>) -> Option<Check> {
+pub(super) fn too_many_repairs(view: &View<'_>) -> Option<Problem> {
     let failing = view
         .memory
         .space
@@ -85,16 +83,15 @@ fn too_many_repairs(view: &View<'_>) -> Option<Check> {
         })
         .collect();
     let summary = format!("too many repaired reads on {} OSDs", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_TOO_MANY_REPAIRS", Severity::Warning, summary, detail))
+    Problem::of(summary, detail)
 }
 
-fn damaged_metadata(view: &View<'_>) -> Option<Check> {
+pub(super) fn damaged_metadata(view: &View<'_>) -> Option<Problem> {
     let damaged = view.memory.space.damaged_databases.iter().filter(|(osd, _)| view.map.is_up(*osd));
     let remedy = "stop the OSD and run `ika store fsck DIR --repair` on its directory";
     let detail: Vec<String> =
         damaged.map(|(osd, file)| format!("osd.{osd} cannot repair {file} of its database; {remedy}")).collect();
-    let summary = format!("{} OSDs have damaged metadata", detail.len());
-    (!detail.is_empty()).then(|| Check::new("OSD_METADATA_DAMAGED", Severity::Error, summary, detail))
+    Problem::counted("OSDs have damaged metadata", detail)
 }
 
 /// The OSDs that are in and at least this full.
@@ -109,7 +106,7 @@ fn reaches(used: u64, limit: u64, permille: u32) -> bool {
     limit > 0 && u128::from(used) * 1000 >= u128::from(limit) * u128::from(permille)
 }
 
-fn pg_recovery_full(view: &View<'_>) -> Option<Check> {
+pub(super) fn pg_recovery_full(view: &View<'_>) -> Option<Problem> {
     let full = osds_filled_to(view, view.map.full_ratios.full_permille);
     let is_affected = |row: &&PgStatistics| {
         (row.state.contains(PgStateFlags::RECOVERING) || row.state.contains(PgStateFlags::RECOVERY_WAIT))
@@ -117,8 +114,7 @@ fn pg_recovery_full(view: &View<'_>) -> Option<Check> {
     };
     let rows = view.fresh_digest()?.pgs_not_clean.iter().filter(is_affected);
     let detail: Vec<String> = rows.map(|row| describe(view, row)).collect();
-    let summary = format!("{} pgs need recovery on full OSDs", detail.len());
-    (!detail.is_empty()).then(|| Check::new("PG_RECOVERY_FULL", Severity::Error, summary, detail))
+    Problem::counted("pgs need recovery on full OSDs", detail)
 }
 
 fn first_used_by(view: &View<'_>, pool: &Pool, osds: &BTreeSet<OsdId>) -> Option<OsdId> {
@@ -128,7 +124,7 @@ fn first_used_by(view: &View<'_>, pool: &Pool, osds: &BTreeSet<OsdId>) -> Option
     rule_weights(view.map, pool.crush_rule).into_keys().find(|osd| osds.contains(osd))
 }
 
-fn pool_near_full(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_near_full(view: &View<'_>) -> Option<Problem> {
     let permille = view.map.full_ratios.nearfull_permille;
     let (near_full, sums) = (osds_filled_to(view, permille), usage::pool_sums(view));
     let line = |pool: &Pool| {
@@ -145,38 +141,43 @@ fn pool_near_full(view: &View<'_>) -> Option<Check> {
         Some(format!("pool '{}' is near full: {cause}", pool.name))
     };
     let detail: Vec<String> = view.map.pools.values().filter_map(|pool| line(pool)).collect();
-    let summary = format!("{} pool(s) near full", detail.len());
-    (!detail.is_empty()).then(|| Check::new("POOL_NEAR_FULL", Severity::Warning, summary, detail))
+    Problem::counted("pool(s) near full", detail)
 }
 
-fn pool_backfillfull(view: &View<'_>) -> Option<Check> {
+pub(super) fn pool_backfillfull(view: &View<'_>) -> Option<Problem> {
     let filled = osds_filled_to(view, view.map.full_ratios.backfillfull_permille);
     let line = |pool: &Pool| {
         let osd = first_used_by(view, pool, &filled)?;
         Some(format!("pool '{}' is backfillfull: osd.{osd} is above the backfillfull ratio", pool.name))
     };
     let detail: Vec<String> = view.map.pools.values().filter_map(|pool| line(pool)).collect();
-    let summary = format!("{} pool(s) backfillfull", detail.len());
-    (!detail.is_empty()).then(|| Check::new("POOL_BACKFILLFULL", Severity::Warning, summary, detail))
+    Problem::counted("pool(s) backfillfull", detail)
 }
 
-fn overdue(code: &'static str, verb: &str, pgs: &OverduePgs) -> Option<Check> {
+fn overdue(verb: &str, pgs: &OverduePgs) -> Option<Problem> {
     let detail = pgs.listed.iter().map(|(pg, last_ms)| match last_ms {
         0 => format!("pg {pg} was never {verb}"),
         _ => format!("pg {pg} not {verb} since {}", timestamp(*last_ms)),
     });
     let summary = format!("{} pgs not {verb} in time", pgs.count);
-    (pgs.count > 0)
-        .then(|| Check { count: pgs.count, ..Check::new(code, Severity::Warning, summary, detail.collect()) })
+    (pgs.count > 0).then(|| Problem { count: pgs.count, ..Problem::new(summary, detail.collect()) })
 }
 
-pub(super) fn osd_full(view: &View<'_>, code: &'static str, severity: Severity) -> Option<Check> {
-    let ratios = view.map.map().full_ratios;
-    let (from, below, word) = match code {
-        "OSD_FULL" => (ratios.full_permille, u32::MAX, "full"),
-        "OSD_BACKFILLFULL" => (ratios.backfillfull_permille, ratios.full_permille, "backfillfull"),
-        _ => (ratios.nearfull_permille, ratios.backfillfull_permille, "near full"),
-    };
+pub(super) fn osd_full(view: &View<'_>) -> Option<Problem> {
+    osds_between(view, view.map.full_ratios.full_permille, u32::MAX, "full")
+}
+
+pub(super) fn osd_backfillfull(view: &View<'_>) -> Option<Problem> {
+    let ratios = view.map.full_ratios;
+    osds_between(view, ratios.backfillfull_permille, ratios.full_permille, "backfillfull")
+}
+
+pub(super) fn osd_nearfull(view: &View<'_>) -> Option<Problem> {
+    let ratios = view.map.full_ratios;
+    osds_between(view, ratios.nearfull_permille, ratios.backfillfull_permille, "near full")
+}
+
+fn osds_between(view: &View<'_>, from: u32, below: u32, word: &str) -> Option<Problem> {
     let permille = |usage: &types::StoreUsage| match usage.total_bytes {
         0 => 0,
         total => u128::from(usage.used_bytes) * 1000 / u128::from(total),
@@ -186,6 +187,6 @@ pub(super) fn osd_full(view: &View<'_>, code: &'static str, severity: Severity) 
         .filter(|(_, usage)| (u128::from(from)..u128::from(below)).contains(&permille(usage)) && usage.total_bytes > 0)
         .map(|(id, usage)| format!("osd.{id} is {word}: {}.{}% used", permille(usage) / 10, permille(usage) % 10))
         .collect();
-    let summary = format!("{} {word}", plural(detail.len(), "osd(s)", "osd(s)"));
-    (!detail.is_empty()).then(|| Check::new(code, severity, summary, detail))
+    let summary = format!("{} osd(s) {word}", detail.len());
+    Problem::of(summary, detail)
 }

@@ -7,7 +7,7 @@ use replies::cluster::Finding;
 use types::OsdId;
 use wire::{SlowLink, SlowOsd};
 
-use super::{Check, Severity};
+use super::Problem;
 use crate::planning::{
     flapping, slow,
     symptoms::{affinity_note, host_of, report_of, reports, stalling_devices},
@@ -149,7 +149,7 @@ fn describe_link(map: &ClusterMap, osd: OsdId, link: &SlowLink) -> String {
 }
 
 /// Unlike Ceph: the check counts slow heartbeats. An average hides packet loss, which delays only some of them.
-pub(crate) fn check_links(view: &View<'_>) -> Option<Check> {
+pub(super) fn check_links(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
     let links = slow_links(view);
     let neighbours = neighbours(map, &links);
@@ -157,7 +157,7 @@ pub(crate) fn check_links(view: &View<'_>) -> Option<Check> {
     let suspects: Vec<&str> = neighbours.iter().filter(|(_, far)| far.len() == most).map(|(host, _)| *host).collect();
     let summary = format!("OSD heartbeats are often slow to and from {}", suspects.join(", "));
     let detail = links.iter().map(|(osd, link)| describe_link(map, *osd, link)).collect();
-    Some(Check::new("OSD_SLOW_PING_TIME_BACK", Severity::Warning, summary, detail))
+    Some(Problem::new(summary, detail))
 }
 
 /// The evidence that the device of an OSD hangs, whether the OSD is up or down.

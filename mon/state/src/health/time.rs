@@ -4,11 +4,8 @@ use std::time::Duration;
 
 use map::views::timestamp;
 
-use super::{Check, Severity};
-use crate::{
-    commands::time::{REPORT_LIFETIME, SkewReport},
-    planning::view::{self, View},
-};
+use super::Problem;
+use crate::planning::view::{self, View};
 
 /// Ceph's `mon_clock_drift_allowed`.
 pub(crate) const MON_SKEW_MS_MAX: u64 = 50;
@@ -27,27 +24,19 @@ pub(crate) fn unconfirmed_step(view: &View<'_>) -> Option<String> {
     Some(format!("the clock of {name} shows {shown}, but the confirmed cluster time is {confirmed}"))
 }
 
-pub(crate) fn checks(view: &View<'_>) -> [Option<Check>; 3] {
-    let unconfirmed = unconfirmed_step(view).map(|step| {
-        let summary = "a clock step or a long downtime is unconfirmed and does not count toward deletions".to_owned();
-        let detail = format!("{step}; correct the clock, or run `ika mon confirm-time` if it is right");
-        Check::new("MON_TIME_UNCONFIRMED", Severity::Warning, summary, vec![detail])
-    });
-    [unconfirmed, mon_clock_skew(view), host_clock_skew(view)]
+pub(super) fn unconfirmed(view: &View<'_>) -> Option<Problem> {
+    let detail =
+        format!("{}; correct the clock, or run `ika mon confirm-time` if it is right", unconfirmed_step(view)?);
+    let summary = "a clock step or a long downtime is unconfirmed and does not count toward deletions".to_owned();
+    Problem::of(summary, vec![detail])
 }
 
-fn describe_skew(skew_ms: i64) -> String {
+pub(super) fn describe_skew(skew_ms: i64) -> String {
     let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
     format!("{:?} {direction} the cluster time", Duration::from_millis(skew_ms.unsigned_abs()))
 }
 
-fn skew_check(code: &'static str, skewed: impl Iterator<Item = (String, String)>) -> Option<Check> {
-    let (names, detail): (Vec<String>, Vec<String>) = skewed.unzip();
-    let summary = format!("clock skew detected on {}", names.join(", "));
-    (!names.is_empty()).then(|| Check::new(code, Severity::Warning, summary, detail))
-}
-
-fn mon_clock_skew(view: &View<'_>) -> Option<Check> {
+pub(super) fn mon_clock_skew(view: &View<'_>) -> Option<Problem> {
     let skewed = view.memory.mon_skews_ms.iter().filter(|(_, skew_ms)| skew_ms.unsigned_abs() > MON_SKEW_MS_MAX);
     let lines = skewed.filter_map(|(id, skew_ms)| {
         let (name, host) = (format!("mon.{}", view::monitor_name(view, *id)), view.map.monitors.get(id)?.address.ip());
@@ -55,16 +44,6 @@ fn mon_clock_skew(view: &View<'_>) -> Option<Check> {
             format!("{name} clock on {host} is {}; the allowed skew is {MON_SKEW_MS_MAX}ms", describe_skew(*skew_ms));
         Some((name, line))
     });
-    skew_check("MON_CLOCK_SKEW", lines)
-}
-
-fn host_clock_skew(view: &View<'_>) -> Option<Check> {
-    let recent = view.memory.wrong_clocks.0.iter().filter(|(_, report)| view.now.since(report.at) < REPORT_LIFETIME);
-    let lines = recent.map(|(host, SkewReport { sender, skew_ms, .. })| {
-        (
-            format!("host {host}"),
-            format!("the clock of host {host} is {}, as {sender} reports", describe_skew(*skew_ms)),
-        )
-    });
-    skew_check("HOST_CLOCK_SKEW", lines)
+    let (names, detail): (Vec<String>, Vec<String>) = lines.unzip();
+    Problem::of(format!("clock skew detected on {}", names.join(", ")), detail)
 }

@@ -4,7 +4,7 @@ use types::{EntityName, Error, Release, Result, Time};
 use wire::{ControlMessage, ControlReply, unknown_message};
 
 use super::{Action, Leader, Token};
-use crate::model::state::State;
+use crate::{health, model::state::State};
 
 /// The origin of a typed message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,17 +30,36 @@ impl Leader {
         actions: &mut Vec<Action>,
     ) {
         self.advance(now, wall_ms, state);
-        if let Err(error) = self.accept_message(state, &sender, message) {
+        if let Err(error) = self.accept_message(now, state, &sender, message, actions) {
             actions.push(Action::Answer { token: sender.token, reply: ControlReply::Failed(error) });
         }
         self.plan_if_due(now, state, actions);
     }
 
-    fn accept_message(&mut self, state: &State, sender: &Sender, _message: ControlMessage) -> Result<()> {
+    fn accept_message(
+        &mut self,
+        now: Time,
+        state: &State,
+        sender: &Sender,
+        message: ControlMessage,
+        actions: &mut Vec<Action>,
+    ) -> Result<()> {
         if state.map().is_none() {
             return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
         }
         sender.release.map_or(Ok(()), |release| state.check_release(&sender.asker, release))?;
-        Err(unknown_message())
+        match message {
+            ControlMessage::Report(report) => {
+                state.check_map_access(&sender.asker)?;
+                health::note_report(&mut self.memory.reports, now, state, &sender.asker, &report)?;
+                actions.push(Action::Answer { token: sender.token, reply: ControlReply::Done });
+                Ok(())
+            }
+            ControlMessage::Record { id, request } => {
+                self.handle_record((now, state), sender.clone(), (id, request), actions);
+                Ok(())
+            }
+            _ => Err(unknown_message()),
+        }
     }
 }

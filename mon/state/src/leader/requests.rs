@@ -8,7 +8,8 @@ use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use super::{Action, Leader, QUEUE_MAX, Token, Work};
 use crate::{
-    commands::{self, Handler, history, mon::WATCH, pool_users::ANNOUNCE, system_disk},
+    commands::{self, Handler, history, mon::WATCH, pool_users::ANNOUNCE},
+    health::{self, old_routes},
     model::{
         answers::Known,
         credentials::{cluster_key, ticket, ticket_keys},
@@ -23,7 +24,6 @@ use crate::{
         view::View,
     },
     reports::{
-        failing_requests,
         releases::{ServiceKind, check_release},
         rollbacks,
     },
@@ -212,9 +212,9 @@ impl Leader {
             TimeReading::COMMAND,
             ANNOUNCE,
             WATCH,
-            system_disk::REPORT,
-            failing_requests::REPORT,
-            failing_requests::NBD_REPORT,
+            old_routes::FULL_DISK,
+            old_routes::S3_REQUESTS,
+            old_routes::NBD_REQUESTS,
             history::PRESENT,
         ]
         .contains(&spec.prefix);
@@ -229,13 +229,20 @@ impl Leader {
         if let Err(error) = commands::check_host_access(state, &access, &work.asker) {
             return Ok(Verdict::IfLeading(ControlReply::Failed(error)));
         }
+        let text = |name: &str| arguments.given(name).unwrap_or_default();
         match spec.prefix {
-            TimeReading::COMMAND => self.memory.wrong_clocks.note(now, state, &work.asker, &arguments)?,
-            commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, &arguments)?,
-            system_disk::REPORT => self.memory.full_disks.note(now, state, &work.asker, &arguments)?,
-            failing_requests::REPORT => self.memory.failing_requests.note(now, state, &work.asker, &arguments)?,
-            failing_requests::NBD_REPORT => {
-                self.memory.failing_requests.note_nbd(now, state, &work.asker, &arguments)?
+            _ if let Some(report) = old_routes::report_in(spec.prefix, text)? => {
+                let noted = health::note_report(&mut self.memory.reports, now, state, &work.asker, &report);
+                // Every client gets the time, also if its report does not count.
+                if spec.prefix != TimeReading::COMMAND {
+                    noted?;
+                }
+            }
+            commands::service_map::BEACON => self.memory.service_map.note(now, &work.asker, text)?,
+            history::PRESENT if work.asker.kind != EntityKind::Osd => {
+                let known = (state, self.newest_possible_epoch(state));
+                let reply = history::judge_client(now, &self.memory.lineage, known, map.map(), &arguments);
+                return Ok(Verdict::IfLeading(reply.map_or_else(ControlReply::Failed, ControlReply::Answer)));
             }
             history::PRESENT => {
                 let newest = self.newest_possible_epoch(state);
@@ -247,7 +254,7 @@ impl Leader {
                 self.memory.releases.note_service(now, daemon, work.release, false);
             }
             ANNOUNCE => {
-                self.memory.announcements.note(now, state, &work.asker, &arguments)?;
+                self.memory.announcements.note(now, state, &work.asker, text, arguments.words("pool_ids"))?;
                 if arguments.text("kind") != "image" {
                     let daemon = (ServiceKind::Gateway, format!("{} {}", work.asker, arguments.text("id")));
                     self.memory.releases.note_service(

@@ -11,7 +11,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use map::PublishedMap;
 use types::{EntityKind, EntityName, Error, ErrorKind, Result, Time};
-use wire::{CommandId, ControlReply, ControlRequest};
+use wire::{CommandId, ControlReply, ControlRequest, MessageReply, encode_message_reply};
 
 use super::{Owed, Work, command_id};
 use crate::{
@@ -214,6 +214,10 @@ impl<'a> Round<'a> {
     fn plan_command(&mut self, work: &Work, command: &wire::CommandRequest, key: CommandId) -> Result<Option<Owed>> {
         let (spec, mut arguments) = commands::parse(command)?;
         arguments.sender_release = work.release;
+        let present = || self.draft.key(self.input.state, arguments.text("key"));
+        if work.expected.as_ref().is_some_and(|expected| expected.as_ref() != present()) {
+            return Ok(Some(Owed::Reply(MessageReply::Differs.into())));
+        }
         let view = View {
             now: self.input.now,
             asker: &work.asker,
@@ -222,10 +226,13 @@ impl<'a> Round<'a> {
             memory: &self.memory,
             settings: self.input.settings,
         };
-        let answer = match commands::execute(spec, &view, &mut self.draft, &arguments)? {
+        let mut answer = match commands::execute(spec, &view, &mut self.draft, &arguments)? {
             Executed::Applied(answer) => answer,
             Executed::DryRun(answer) => return Ok(Some(Owed::Reply(ControlReply::Answer(answer)))),
         };
+        if work.expected.is_some() {
+            answer.output = encode_message_reply(&MessageReply::Swapped);
+        }
         let bytes = answer.status.len() + answer.output.len();
         if bytes > ANSWER_BYTES_MAX {
             return Err(Error::internal(format!("the reply has {bytes} bytes; the limit is {ANSWER_BYTES_MAX}")));

@@ -19,7 +19,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 use map::{Change, Increment, MapHistory, MonitorEntry, PublishedMap, encode_increment};
-use protection::records::hosts::{HOST_PREFIX, STATUS_RECORD};
 use types::{ClientId, ClusterId, Epoch, Error, MonGroup, MonId, MonUuid, Result};
 
 use super::{
@@ -223,8 +222,7 @@ fn choose<'a>(histories: &'a [MapHistory], osds: &[MapHistory]) -> Result<&'a Ma
 fn is_report(key: &str) -> bool {
     // Hosts that `auth enroll` has admitted may write their key below `hosts/status/`.
     const PREFIXES: [&str; 4] = [reserved::CRASH_PREFIX, "health/", "hosts/status/", reserved::TIME_KEY];
-    let host_record = key.strip_prefix(HOST_PREFIX).and_then(|rest| rest.split_once('/'));
-    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || host_record.is_some_and(|(_, name)| name == STATUS_RECORD)
+    PREFIXES.iter().any(|prefix| key.starts_with(prefix)) || records::kind_of(key) == records::HOST_STATUS
 }
 
 /// Whether `later` has the map of `earlier` in its past. Increments prove it; without them the maps are compared.

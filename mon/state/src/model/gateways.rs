@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use auth::{OsdCapabilities, Permissions, Service};
 use map::{ClusterMap, Pool};
-use types::{EntityName, Result};
+use types::{EntityName, Error, Result};
 
 use super::state::State;
 
@@ -20,6 +20,11 @@ pub(crate) fn is_gateway(state: &State, entity: &EntityName) -> Result<bool> {
     let Some(pool) = state.map().and_then(|map| s3_metadata_pool(map)) else { return Ok(false) };
     let on_osds: OsdCapabilities = state.capabilities(entity, Service::Osd)?.parse()?;
     Ok(on_osds.in_pool(&pool.name, &pool.applications).may(b"", b"", Permissions::WRITE).is_ok())
+}
+
+pub(crate) fn check_gateway(state: &State, entity: &EntityName) -> Result<()> {
+    let refusal = || Error::denied(format!("{entity} is not a gateway: it cannot write pool '.s3.meta'"));
+    is_gateway(state, entity)?.then_some(()).ok_or_else(refusal)
 }
 
 /// Whether an entity is the own key of one gateway. Such a gateway polls the manager for `ika tell`.

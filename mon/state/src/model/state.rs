@@ -90,32 +90,6 @@ pub(crate) mod reserved {
     pub(crate) const CLUSTER_KEYS_KEY: &str = "auth/cluster-keys";
     /// The secret that binds client ids to entities. Absent while the configured cluster key is that secret.
     pub(crate) const BINDING_KEY: &str = "auth/binding-key";
-
-    /// Whether a value is a secret, which only commands of its own show.
-    pub(crate) fn is_secret(key: &str) -> bool {
-        key.starts_with("auth/")
-    }
-
-    /// The commands that a key belongs to, if it is reserved.
-    pub(crate) fn owner(key: &str) -> Option<&'static str> {
-        if key.starts_with(HISTORY_PREFIX) {
-            Some("config log")
-        } else if is_secret(key) {
-            Some("auth ls")
-        } else if key.starts_with(CRASH_PREFIX) {
-            Some("crash ls")
-        } else if key.starts_with("health/") {
-            Some("health detail")
-        } else if key == PROTECTION_KEY {
-            Some("protection set")
-        } else if key.starts_with("monitors/nfs/") {
-            Some("nfs export ls")
-        } else if key.starts_with("monitors/") {
-            Some("mon dump")
-        } else {
-            None
-        }
-    }
 }
 
 /// What applying an entry did.

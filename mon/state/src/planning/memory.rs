@@ -22,14 +22,13 @@ use super::{
     mds::Beacons, planner::Planner, protection::Assessor, separation::KeptDown, slow::GoodSince,
 };
 use crate::{
-    commands::{system_disk::FullDisks, time::WrongClocks},
     model::{
         clock::{Clock, Vitals},
         state::State,
     },
     reports::{
-        announcements::Announcements, failing_requests::FailingRequests, lineage::Lineage, releases::Releases,
-        rollbacks::Rollbacks, service_map::ServiceMap, symptoms::Symptoms,
+        announcements::Announcements, conditions::Reports, lineage::Lineage, releases::Releases, rollbacks::Rollbacks,
+        service_map::ServiceMap, symptoms::Symptoms,
     },
 };
 
@@ -139,10 +138,8 @@ pub(crate) struct Memory {
     pub clock: Clock,
     /// How far each monitor's clock was ahead of the cluster time when `vitals` arrived.
     pub mon_skews_ms: BTreeMap<MonId, i64>,
-    pub wrong_clocks: WrongClocks,
-    pub full_disks: FullDisks,
-    /// The gateways whose requests fail.
-    pub failing_requests: FailingRequests,
+    /// What daemons have reported for health checks.
+    pub reports: Reports,
     pub lineage: Lineage,
     /// The epoch of the published map, and since when this leader knows it.
     pub epoch_since: Option<(Epoch, Time)>,

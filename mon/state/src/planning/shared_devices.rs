@@ -17,7 +17,7 @@ use crate::model::{
 };
 
 /// The device's UUID follows.
-const KEY_PREFIX: &str = "osd/shared-device/v1/";
+const KEY_PREFIX: &str = records::SHARED_DEVICE.prefix();
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Record {

@@ -1,4 +1,4 @@
-//! Finds the disk, the host and the room of each OSD and service, from the map and the reports of the host agents.
+//! Finds the disk, the host and the location of each OSD and service, from the map and the reports of the host agents.
 //!
 //! Without an agent's report, a daemon is assumed to have a disk of its own, and a monitor's host follows from its IP
 //! address.
@@ -11,9 +11,10 @@ use std::{
 use map::{ClusterMap, MonitorEntry, fs::FsMap};
 use protection::{
     DiskUse, Goal, Level, Place, Service, Topology, disk_names,
-    records::hosts::{HOST_PREFIX, HostReport, STATUS_RECORD},
+    records::hosts::{HOST_PREFIX, STATUS_RECORD},
 };
-use types::{OsdId, Result};
+use records::hosts::HostStatus;
+use types::{OsdId, Release, Result};
 
 use super::{shared_devices, view::View};
 use crate::model::roster::Roster;
@@ -48,10 +49,11 @@ pub(crate) struct Hardware {
 /// Collects the places of daemons.
 struct Survey<'m> {
     map: &'m ClusterMap,
-    hosts: BTreeMap<&'m str, HostReport>,
+    hosts: BTreeMap<&'m str, HostStatus>,
     /// By host and daemon.
     disks: BTreeMap<String, BTreeMap<String, String>>,
-    rooms: BTreeMap<String, String>,
+    /// By host.
+    buckets: BTreeMap<String, BTreeMap<Level, String>>,
     unknown_disks: BTreeSet<String>,
 }
 
@@ -61,7 +63,7 @@ impl<'m> Survey<'m> {
         let stored = view.state.keys().range(HOST_PREFIX.to_owned()..);
         let stored = stored.map_while(|(key, value)| Some((key.strip_prefix(HOST_PREFIX)?, value)));
         // An agent replaces an invalid record within a minute. Until then, its disks are unknown.
-        let hosts: BTreeMap<&str, HostReport> = stored
+        let hosts: BTreeMap<&str, HostStatus> = stored
             .filter_map(|(key, value)| Some((key.strip_suffix(STATUS_RECORD)?.strip_suffix('/')?, value)))
             .filter_map(|(host, value)| Some((host, serde_json::from_slice(value).ok()?)))
             .collect();
@@ -84,14 +86,14 @@ impl<'m> Survey<'m> {
             (host.clone(), names.collect())
         };
         let disks = uses.into_iter().map(name_disks).collect();
-        Ok(Self { map, hosts, disks, rooms: rooms(map), unknown_disks: BTreeSet::new() })
+        Ok(Self { map, hosts, disks, buckets: buckets_above(map), unknown_disks: BTreeSet::new() })
     }
 
     fn place(&self, host: &str, daemon: &str) -> Place {
         Place {
             disk: self.disk(host, daemon).unwrap_or(daemon).to_owned(),
             host: host.to_owned(),
-            room: self.rooms.get(host).cloned(),
+            buckets: self.buckets.get(host).cloned().unwrap_or_default(),
         }
     }
 
@@ -179,22 +181,32 @@ impl<'m> Survey<'m> {
     }
 }
 
-/// The room of each CRUSH bucket below a room.
-fn rooms(map: &ClusterMap) -> BTreeMap<String, String> {
+/// The levels above the host that the map has, and that all daemons know.
+pub(crate) fn upper_levels(map: &ClusterMap) -> impl Iterator<Item = (Level, i32)> {
+    let is_known = |level: &Level| level.release() < Release::SEVENTH || map.daemons_support(level.release());
+    Level::ABOVE_HOST
+        .into_iter()
+        .filter(is_known)
+        .filter_map(|level| Some((level, map.crush.type_by_name(level.name())?)))
+}
+
+/// For the name of each CRUSH bucket, the buckets above it.
+fn buckets_above(map: &ClusterMap) -> BTreeMap<String, BTreeMap<Level, String>> {
     let crush = &map.crush;
-    let room_type = crush.type_by_name("room");
-    let mut rooms = BTreeMap::new();
-    for room in crush.buckets().filter(|bucket| room_type.is_some() && crush.item_type(bucket.id()) == room_type) {
-        let mut pending = room.items().to_vec();
-        while let Some(item) = pending.pop() {
-            let Some(bucket) = crush.bucket(item) else { continue };
-            let name = |item| crush.name(item).unwrap_or_default().to_owned();
-            if rooms.insert(name(item), name(room.id())).is_none() {
-                pending.extend(bucket.items());
+    let name = |item| crush.name(item).unwrap_or_default().to_owned();
+    let mut found: BTreeMap<String, BTreeMap<Level, String>> = BTreeMap::new();
+    for (level, type_id) in upper_levels(map) {
+        for top in crush.buckets().filter(|bucket| i32::from(bucket.type_id()) == type_id) {
+            let mut pending = top.items().to_vec();
+            while let Some(item) = pending.pop() {
+                let Some(bucket) = crush.bucket(item) else { continue };
+                if found.entry(name(item)).or_default().insert(level, name(top.id())).is_none() {
+                    pending.extend(bucket.items());
+                }
             }
         }
     }
-    rooms
+    found
 }
 
 fn count_domains<'p>(places: impl IntoIterator<Item = &'p Place>, level: Level) -> usize {

@@ -10,10 +10,7 @@ use auth::{OsdCapabilities, Service};
 use map::Pool;
 use types::{EntityName, Error, PoolId, Result, Time};
 
-use crate::{
-    commands::Arguments,
-    model::{gateways::is_gateway, state::State},
-};
+use crate::model::{gateways::check_gateway, state::State};
 
 /// Senders repeat an announcement every 10 s.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(25);
@@ -45,13 +42,19 @@ pub(crate) struct Announcements {
 }
 
 impl Announcements {
-    /// Notes the arguments of `mon announce`. Without pools, they end an announcement.
-    pub fn note(&mut self, now: Time, state: &State, sender: &EntityName, arguments: &Arguments) -> Result<()> {
-        let (key, words) = ((sender.clone(), arguments.text("id").to_owned()), arguments.words("pool_ids"));
-        let table = Arc::make_mut(match arguments.text("kind") {
+    /// Notes the arguments of `mon announce`. `words` are the IDs of the pools. Without any, they end an announcement.
+    pub fn note<'a>(
+        &mut self,
+        now: Time,
+        state: &State,
+        sender: &EntityName,
+        argument: impl Fn(&str) -> &'a str,
+        words: &[String],
+    ) -> Result<()> {
+        let key = (sender.clone(), argument("id").to_owned());
+        let table = Arc::make_mut(match argument("kind") {
             "image" => &mut self.images,
-            _ if is_gateway(state, sender)? => &mut self.gateways,
-            _ => return Err(Error::denied(format!("{sender} is not a gateway: it cannot write pool '.s3.meta'"))),
+            _ => check_gateway(state, sender).map(|()| &mut self.gateways)?,
         });
         if words.len() > POOLS_MAX {
             return Err(Error::invalid(format!(
@@ -65,7 +68,7 @@ impl Announcements {
                 .map_err(|_| Error::invalid(format!("invalid pool ID `{word}`: expected an integer")))
         };
         let mut pools: BTreeSet<PoolId> = words.iter().map(parse).collect::<Result<_>>()?;
-        if arguments.text("kind") == "image" {
+        if argument("kind") == "image" {
             // A key cannot have an image open in a pool for which it has no grant.
             let (held, none) = (state.capabilities(sender, Service::Osd)?.parse()?, OsdCapabilities::default());
             let has_grant = |pool: &Arc<Pool>| {
@@ -77,7 +80,7 @@ impl Announcements {
         if pools.is_empty() {
             table.remove(&key);
         } else if table.len() < ANNOUNCEMENTS_MAX || table.contains_key(&key) {
-            table.insert(key, Announced { at: now, name: arguments.text("name").escape_debug().to_string(), pools });
+            table.insert(key, Announced { at: now, name: argument("name").escape_debug().to_string(), pools });
         } else {
             return Err(Error::full(format!("the limit of {ANNOUNCEMENTS_MAX} announcements is reached")));
         }

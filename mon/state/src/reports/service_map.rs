@@ -7,10 +7,6 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::Serialize;
 use types::{EntityName, Error, Result, Time};
 
-use crate::{commands::Arguments, planning::view::View};
-
-/// An NFS server sends a beacon of this service each time it fails to mount an export. It stands for no daemon.
-pub(crate) const EXPORT_FAILURE: &str = "nfs-export-failure";
 /// Daemons send a beacon every 10 s.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(25);
 /// Registered daemons. One takes at most 17 KiB.
@@ -33,10 +29,10 @@ pub(crate) struct ServiceMap(pub Arc<BTreeMap<(String, String), Arc<Daemon>>>);
 
 impl ServiceMap {
     /// Notes the arguments of a beacon. A name belongs to its first sender until it expires.
-    pub fn note(&mut self, now: Time, sender: &EntityName, arguments: &Arguments) -> Result<()> {
-        let key = (arguments.text("service").to_owned(), arguments.text("daemon").to_owned());
+    pub fn note<'a>(&mut self, now: Time, sender: &EntityName, argument: impl Fn(&str) -> &'a str) -> Result<()> {
+        let key = (argument("service").to_owned(), argument("daemon").to_owned());
         let dictionary = |name| {
-            serde_json::from_str(arguments.text_if(name).unwrap_or("{}"))
+            serde_json::from_str(Some(argument(name)).filter(|text| !text.is_empty()).unwrap_or("{}"))
                 .map_err(|_| Error::invalid(format!("invalid {name}: expected a JSON object of strings")))
         };
         let daemon = Daemon {
@@ -60,15 +56,4 @@ impl ServiceMap {
             }
         }
     }
-}
-
-/// The cluster id and the pseudo path of each export that an NFS server has recently failed to mount.
-pub(crate) fn export_failures<'a>(view: &View<'a>) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-    let now = view.now;
-    let reports = view.memory.service_map.0.iter();
-    reports
-        .filter(move |((service, _), report)| service == EXPORT_FAILURE && now.since(report.at) < LIFETIME)
-        .filter_map(|(_, report)| {
-            Some((report.status.get("cluster_id")?.as_str(), report.status.get("pseudo")?.as_str()))
-        })
 }

@@ -8,24 +8,20 @@ use std::{
 };
 
 use types::{EntityName, ErrorKind, OsdId};
-use wire::{ControlReply, ControlRequest};
+use wire::{ConditionReport, ControlCall, ControlMessage, ControlReply, ControlRequest, MessageReply, RecordRequest};
 
 use super::{
     host_roles::{allowed, token},
     rig::{Rig, admin, boot, uuid},
 };
 use crate::{
+    RecordWatch,
     commands::{ArgumentKind, Need, all},
-    model::state::reserved,
 };
 
 const MONITOR_TABLE: &str = "mon/state/tests/permissions.txt";
 const REST_TABLE: &str = "mgr/services/tests/permissions.txt";
 const PAGE: &str = "SECURITY.md";
-/// The sources that may name a config-key.
-const SOURCES: [&str; 9] = ["cli", "client", "foundation/types", "host", "ika", "mds", "mgr", "mon", "services"];
-/// Constants of these sources that have the form of a config-key, and name something else.
-const OTHER_NAMES: [&str; 2] = ["aws/s3", "user/"];
 
 fn repository(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
@@ -154,16 +150,61 @@ fn command(rig: &mut Rig, subject: &str) -> ControlRequest {
     ControlRequest::Command(request)
 }
 
-fn requests(rig: &mut Rig, subject: &str) -> Vec<ControlRequest> {
-    let mut on_key = |verb, key| command(rig, &format!("config-key {verb} with key={key}"));
+fn requests(rig: &mut Rig, subject: &str) -> Vec<ControlCall> {
+    let id = rig.command_request("").id;
+    let mut on_key = |verb, key| command(rig, &format!("config-key {verb} with key={key}")).into();
+    let record = |request| ControlMessage::Record { id, request }.into();
     match subject.split_once(' ') {
         Some(("read", key)) => vec![on_key("get", key)],
-        Some(("write", key)) => vec![on_key("set", key), on_key("rm", key)],
-        Some(("request", "client-id")) => vec![ControlRequest::NewClient(rig.command_request("").id)],
-        Some(("request", "cluster-key")) => vec![ControlRequest::GetClusterKey],
-        Some(("request", "manager-ticket")) => vec![ControlRequest::GetManagerTicket],
-        Some(("request", "ticket-keys")) => vec![ControlRequest::GetTicketKeys],
-        _ => vec![command(rig, subject)],
+        Some(("write", key)) => {
+            let swap = RecordRequest::Swap { key: key.to_owned(), expected: None, value: Some("1".into()) };
+            vec![record(swap), on_key("set", key), on_key("rm", key)]
+        }
+        Some(("request", "record-list")) => vec![record(RecordRequest::List { patterns: Vec::new(), after: None })],
+        Some(("request", "client-id")) => vec![ControlRequest::NewClient(id).into()],
+        Some(("request", "cluster-key")) => vec![ControlRequest::GetClusterKey.into()],
+        Some(("request", "manager-ticket")) => vec![ControlRequest::GetManagerTicket.into()],
+        Some(("request", "ticket-keys")) => vec![ControlRequest::GetTicketKeys.into()],
+        _ => vec![command(rig, subject).into()],
+    }
+}
+
+/// A key that may list names gets exactly the records that it may read, and only those change its digest.
+#[test]
+fn lists_and_watches_show_what_a_key_may_read() {
+    let table = Table::load(MONITOR_TABLE);
+    let (mut rig, keys) = cluster(&table);
+    let listers = table.expand(&table.subjects.iter().find(|(subject, _)| subject == "request record-list").unwrap().1);
+    let states = rig.states.clone();
+    for (key, names) in table.subjects.iter().filter_map(|(it, names)| Some((it.strip_prefix("read ")?, names))) {
+        for (kind, entity) in &keys {
+            let patterns = vec![key.replace("OWN", entity.id.strip_prefix("host.").unwrap_or("other"))];
+            let digest = |rig: &Rig| RecordWatch::default().digest(&rig.states[0], entity, &patterns).ok();
+            rig.states.clone_from(&states);
+            let before = digest(&rig);
+            assert_eq!(before.is_some(), listers.contains(kind), "{kind} watches {key}");
+            rig.store(&patterns[0], r#"{"roles":[]}"#);
+            let (id, request) =
+                (rig.command_request("").id, RecordRequest::List { patterns: patterns.clone(), after: None });
+            let reply = MessageReply::try_from(rig.message(entity, ControlMessage::Record { id, request }));
+            let is_listed = matches!(reply, Ok(MessageReply::Page { records, .. }) if !records.is_empty());
+            let may_read = listers.contains(kind) && table.expand(names).contains(kind);
+            assert_eq!(
+                (is_listed, digest(&rig).is_some_and(|after| Some(after) != before)),
+                (may_read, may_read),
+                "{kind} reads {key}"
+            );
+        }
+    }
+}
+
+fn calls(rig: &mut Rig, subject: &str, own: &str, entity: &EntityName) -> Vec<ControlCall> {
+    match subject.strip_prefix("raise ").and_then(|rest| rest.split_once(' ')) {
+        Some((code, subject)) => vec![ControlMessage::Report(ConditionReport::new(code, subject, "1")).into()],
+        None => {
+            let subject = subject.replace("OWN", own).replace("SELF", &entity.to_string());
+            requests(rig, &subject)
+        }
     }
 }
 
@@ -179,14 +220,18 @@ fn each_key_has_exactly_the_permissions_of_the_table() {
         assert!(expected.iter().all(|kind| keys.contains_key(kind)), "unknown key among `{names}`");
         for (kind, entity) in &keys {
             let own = entity.id.strip_prefix("host.").unwrap_or("other");
-            for request in requests(&mut rig, &subject.replace("OWN", own).replace("SELF", &entity.to_string())) {
-                let (sequence, reply) = (rig.states[0].sequence(), rig.ask(entity.clone(), request));
+            for call in calls(&mut rig, subject, own, entity) {
+                let sequence = rig.states[0].sequence();
+                let reply = match call {
+                    ControlCall::Request(request) => rig.ask(entity.clone(), request),
+                    ControlCall::Message(message) => rig.message(entity, message),
+                };
                 match (&reply, expected.contains(kind)) {
                     (ControlReply::Failed(error), true) if error.kind == ErrorKind::Denied => {
                         wrong.push(format!("`{subject}` is refused to {kind}: {error}"));
                     }
                     (ControlReply::Failed(error), false) if error.kind == ErrorKind::Denied => {}
-                    (_, false) => wrong.push(format!("`{subject}` is not refused to {kind}")),
+                    (_, false) => wrong.push(format!("`{subject}` is not refused to {kind}: {reply:?}")),
                     (_, true) => {}
                 }
                 if rig.states[0].sequence() != sequence {
@@ -207,52 +252,16 @@ fn every_command_has_a_row_of_permissions() {
     assert!(missing.is_empty(), "add these commands to {MONITOR_TABLE}: {missing:?}");
 }
 
-/// The config-key, or its beginning, that a line of source code names.
-fn named_record(line: &str) -> Option<String> {
-    let (before, rest) = line.split_once('"')?;
-    let text = rest.split('"').next()?;
-    let constant = before.strip_suffix(": &str = ").and_then(|before| before.rsplit_once("const ")).map(|it| it.1);
-    let is_named = |endings: &[&str]| constant.is_some_and(|name| endings.iter().any(|end| name.ends_with(end)));
-    let is_plain = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/_-".contains(&byte));
-    if is_named(&["_RECORD"]) || before.ends_with("const NAME: &'static str = ") {
-        return Some(format!("host/OWN/{text}"));
-    }
-    let is_built = before.ends_with("format!(") && ["host/{host}/", "mgr/"].iter().any(|head| text.starts_with(head));
-    let text = text.replace("{host}", "OWN");
-    let text = text.split('{').next()?;
-    let is_constant = (is_named(&["KEY", "PREFIX", "URL"]) || before.contains("const S3_"))
-        && text.find('/').is_some_and(|at| at > 0);
-    ((is_built || is_constant) && is_plain(text)).then(|| text.to_owned())
-}
-
-fn collect_records(path: &Path, records: &mut BTreeSet<String>) {
-    let name = path.file_name().unwrap().to_string_lossy();
-    if name.starts_with("tests") || ["dashboard", "target"].contains(&&*name) && !path.ends_with("src/dashboard") {
-        return;
-    }
-    if path.is_dir() {
-        fs::read_dir(path).unwrap().for_each(|entry| collect_records(&entry.unwrap().path(), records));
-    } else if name.ends_with(".rs") {
-        let text = fs::read_to_string(path).unwrap();
-        let uses_hosts = text.contains("HOST_PREFIX") || text.contains("impl Record for") || text.contains("host/{");
-        records.extend(text.lines().filter_map(named_record).filter(|key| uses_hosts || !key.starts_with("host/")));
-    }
-}
-
 #[test]
 fn every_kind_of_record_has_rows_of_permissions() {
-    let (table, mut records) = (Table::load(MONITOR_TABLE), BTreeSet::new());
-    SOURCES.iter().for_each(|source| collect_records(&repository(source), &mut records));
-    for known in ["remote/", "host/OWN/assignment", "host/OWN/dm-crypt/", "mgr/dashboard/role/", "s3/master-key/"] {
-        assert!(records.contains(known), "the search misses {known}: {records:?}");
-    }
-    let has_row = |verb: &str, record: &str| {
-        // The monitors treat all their own records of one prefix alike.
-        let record = reserved::owner(record).map_or(record, |_| record.split_inclusive('/').next().unwrap());
-        table.subjects.iter().any(|(subject, _)| subject.starts_with(&format!("{verb} {record}")))
+    let table = Table::load(MONITOR_TABLE);
+    let has_row = |verb: &str, kind| {
+        let keys = table.subjects.iter().filter_map(|(subject, _)| subject.strip_prefix(verb));
+        keys.map(records::kind_of).any(|own| own == kind)
     };
-    records.retain(|record| !(OTHER_NAMES.contains(&&**record) || has_row("read", record) && has_row("write", record)));
-    assert!(records.is_empty(), "add `read KEY` and `write KEY` to {MONITOR_TABLE} for {records:?}");
+    let missing = records::ALL.iter().filter(|kind| !has_row("read ", **kind) || !has_row("write ", **kind));
+    let missing: Vec<&str> = missing.map(|kind| kind.pattern).collect();
+    assert!(missing.is_empty(), "add `read KEY` and `write KEY` to {MONITOR_TABLE} for {missing:?}");
 }
 
 #[test]

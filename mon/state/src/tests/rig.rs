@@ -225,6 +225,42 @@ impl Rig {
         reply
     }
 
+    pub fn report(&mut self, asker: &EntityName, report: wire::ConditionReport) -> ControlReply {
+        self.message(asker, wire::ControlMessage::Report(report))
+    }
+
+    /// Like [`Self::ask`], for a typed message.
+    pub fn message(&mut self, asker: &EntityName, message: wire::ControlMessage) -> ControlReply {
+        let token = self.send_message(asker, message);
+        self.agree();
+        self.answer(token).expect("an answer")
+    }
+
+    pub fn send_message(&mut self, asker: &EntityName, message: wire::ControlMessage) -> Token {
+        self.token += 1;
+        let (token, mut actions) = (Token(self.token), Vec::new());
+        let sender = crate::Sender { token, asker: asker.clone(), release: self.release };
+        self.leader.handle_message(self.now, self.wall_ms, &self.states[0], sender, message, &mut actions);
+        self.take(actions);
+        token
+    }
+
+    /// Stores a record past all checks.
+    pub fn store(&mut self, key: &str, value: &'static str) {
+        let state = &self.states[0];
+        let entry = crate::Entry {
+            sequence: state.sequence() + 1,
+            base: state.epoch(),
+            time_ms: state.time_ms(),
+            map: crate::MapStep::Keep,
+            answers: Vec::new(),
+            keys: vec![(key.to_owned(), Some(value.into()))],
+            log: Vec::new(),
+            forget_through: None,
+        };
+        self.apply(&entry);
+    }
+
     pub fn command_request(&mut self, line: &str) -> CommandRequest {
         self.sequence += 1;
         CommandRequest {

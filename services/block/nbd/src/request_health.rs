@@ -7,7 +7,7 @@ use std::{
 };
 
 use block::{Image, ImageSpec};
-use client::{Cluster, CommandArguments, Error, ErrorCode, ErrorKind};
+use client::{Cluster, Error, ErrorCode, ErrorKind};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 /// For so many intervals a failure is reported, and a request may wait. Linux times a request out after these 30 s.
@@ -73,13 +73,9 @@ impl RequestHealth {
             let is_closed = Arc::strong_count(&self) == 1;
             let problem = self.intervals().advance();
             if std::mem::replace(&mut has_problem, problem.is_some()) || has_problem {
-                let mut arguments = CommandArguments::from([
-                    ("pool".to_owned(), image.pool.clone()),
-                    ("name".to_owned(), image.to_string()),
-                ]);
-                arguments.extend(problem.map(|problem| ("problem".to_owned(), problem)));
-                // Monitors of earlier releases refuse the command.
-                if let Err(error) = cluster.command("mon report-nbd-requests", arguments, Vec::new()).await {
+                let (subject, detail) = (image.to_string(), problem.unwrap_or_default());
+                // Monitors before release 6 refuse the report.
+                if let Err(error) = cluster.report_condition("NBD_REQUESTS_FAILING", &subject, &detail).await {
                     tracing::debug!(%image, %error, "cannot report failing requests");
                 }
             }

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::lease::POOL;
 
-/// The service whose beacons the monitors take as reports of failed exports.
+/// The service whose beacons monitors up to release 6 take as reports of failed exports.
 const FAILURE_SERVICE: &str = "nfs-export-failure";
 /// The monitors' limit for the name in a beacon.
 const BEACON_NAME_BYTES_MAX: usize = 256;
@@ -72,13 +72,20 @@ pub(crate) async fn fetch_exports(cluster: &Cluster, cluster_id: &str) -> Result
 
 /// Raises the health check `NFS_EXPORT_DOWN` for 25 seconds.
 pub(crate) async fn report_failure(cluster: Cluster, cluster_id: String, pseudo: String) {
-    let name = format!("{}:{pseudo}", cluster.client_id().0);
-    let name = name[..name.floor_char_boundary(BEACON_NAME_BYTES_MAX)].to_owned();
-    let status = json!({ "cluster_id": cluster_id, "pseudo": pseudo }).to_string();
-    let arguments = [("service", FAILURE_SERVICE.to_owned()), ("daemon", name), ("status", status)];
-    let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value)));
-    match timeout(REPORT_TIMEOUT, cluster.command("service beacon", arguments, "")).await {
-        Ok(Ok(_)) => {}
+    let report = async {
+        match cluster.report_condition("NFS_EXPORT_DOWN", &format!("{cluster_id}{pseudo}"), "cannot mount").await {
+            Err(error) if client::is_unknown_message(&error) => {}
+            outcome => return outcome,
+        }
+        let name = format!("{}:{pseudo}", cluster.client_id().0);
+        let name = &name[..name.floor_char_boundary(BEACON_NAME_BYTES_MAX)];
+        let status = json!({ "cluster_id": cluster_id, "pseudo": pseudo }).to_string();
+        let arguments = [("service", FAILURE_SERVICE), ("daemon", name), ("status", &status)];
+        let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        cluster.command("service beacon", arguments, "").await.map(drop)
+    };
+    match timeout(REPORT_TIMEOUT, report).await {
+        Ok(Ok(())) => {}
         Ok(Err(error)) => tracing::warn!(%error, "cannot report the export to the monitors"),
         Err(_) => tracing::warn!("cannot report the export, because the monitors do not reply"),
     }

@@ -4,14 +4,14 @@ use types::TimeReading;
 
 use crate::{
     commands::{
-        history, mon, mon_members, pool_users, system_disk,
+        history, mon, mon_members, pool_users,
         table::{
             ArgumentKind::{Choice, Integer, Text, Words},
             CONFIRM, CommandSpec, DryRun, TEXT, change, may, need, query, read, read_secrets, write,
         },
         time,
     },
-    reports::failing_requests,
+    health::old_routes,
 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
@@ -110,25 +110,25 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         pool_users::announced,
     ),
     query(
-        system_disk::REPORT,
+        old_routes::FULL_DISK,
         &[need("free_bytes", TEXT)],
         read("mon"),
         "Report that a host's system disk is full (sent by OSDs)",
-        system_disk::noted,
+        pool_users::announced,
     ),
     query(
-        failing_requests::REPORT,
+        old_routes::S3_REQUESTS,
         &[need("name", TEXT), may("problem", TEXT)],
         read("mon"),
         "Report failed or overdue requests (sent by S3 gateways)",
-        system_disk::noted,
+        pool_users::announced,
     ),
     query(
-        failing_requests::NBD_REPORT,
+        old_routes::NBD_REQUESTS,
         &[need("pool", TEXT), need("name", TEXT), may("problem", TEXT)],
         read("mon"),
         "Report failed or overdue requests (sent by NBD servers)",
-        system_disk::noted,
+        pool_users::announced,
     ),
     query(
         history::PRESENT,

@@ -1,4 +1,4 @@
-//! Every check has an explanation, and the manual's page of checks is current. `UPDATE=1` writes that page.
+//! Every code in the sources has a row, and the manual's page of checks is current. `UPDATE=1` writes that page.
 
 use std::{
     collections::BTreeSet,
@@ -6,20 +6,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{EXPLANATIONS, Explanation};
-use crate::health::CODES;
+use super::{CONDITIONS, Condition};
 
 const PAGE: &str = "docs/reference/health-checks.md";
 const COLUMNS: usize = 120;
 const HEAD: &str = "\
+<!-- Generated from mon/state/src/health/table.rs by `UPDATE=1 ./dev test -p ika-mon-state page_of_health_checks`. -->
 # Health checks
 
 `ika health detail` lists the checks that are raised now, and `ika why CODE` explains one as this page does.
 `ika health mute CODE 4h` keeps a check out of the cluster's status for that time.
 [Troubleshooting](../operating/troubleshooting.md) starts from symptoms instead. An OSD is the daemon of one disk, and a
 placement group (PG) is a share of a pool's objects.
-
-This page is generated from `mon/state/src/commands/why/checks.rs`.
 ";
 
 fn repository(path: &str) -> PathBuf {
@@ -41,15 +39,18 @@ fn collect_codes(path: &Path, codes: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn every_check_that_a_daemon_can_raise_is_explained() {
-    let explained: Vec<&str> = EXPLANATIONS.iter().map(|explanation| explanation.code).collect();
-    let mut raised = BTreeSet::new();
-    for source in ["mon/state/src/health", "mgr/src/standing.rs"] {
-        collect_codes(&repository(source), &mut raised);
+fn the_rows_are_in_order_and_every_code_in_the_sources_has_one() {
+    let rows: Vec<&str> = CONDITIONS.iter().map(|condition| condition.code).collect();
+    let mut named = BTreeSet::new();
+    for source in [
+        "mon/state/src/health",
+        "mon/state/src/commands",
+        "mgr/src/standing.rs",
+        "foundation/wire/src/control_message.rs",
+    ] {
+        collect_codes(&repository(source), &mut named);
     }
-    assert_eq!(explained, Vec::from_iter(&raised));
-    let of_managers: Vec<&str> = explained.into_iter().filter(|code| !CODES.contains(code)).collect();
-    assert_eq!(of_managers, ["MON_NO_QUORUM"], "the other checks belong into health::CODES");
+    assert_eq!(rows, Vec::from_iter(&named));
 }
 
 fn list_item(text: &str) -> String {
@@ -66,11 +67,11 @@ fn list_item(text: &str) -> String {
     lines.join("\n") + "\n"
 }
 
-fn section(Explanation { code, cause, effect, remedy, next, guide }: &Explanation) -> String {
+fn section(Condition { code, severity, cause, effect, remedy, next, guide, .. }: &Condition) -> String {
     let (initial, rest) = effect.split_at(1);
     let link = guide.strip_prefix("docs/").unwrap();
     let items = [
-        format!("**Cause:** {cause}"),
+        format!("**Cause** ({}): {cause}", severity.name()),
         format!("**Effect:** {}{rest}.", initial.to_uppercase()),
         format!("**Remedy:** {remedy}"),
         format!("**Start with** `{next}`, and see the [guide](../{link})."),
@@ -80,7 +81,7 @@ fn section(Explanation { code, cause, effect, remedy, next, guide }: &Explanatio
 
 #[test]
 fn the_page_of_health_checks_is_current() {
-    let page = HEAD.to_owned() + &EXPLANATIONS.iter().map(section).collect::<String>();
+    let page = HEAD.to_owned() + &CONDITIONS.iter().map(section).collect::<String>();
     if env::var_os("UPDATE").is_some() {
         fs::write(repository(PAGE), &page).unwrap();
     }

@@ -3,10 +3,8 @@
 use std::collections::BTreeSet;
 
 use map::{ConfigTarget, Pool};
-use protection::{
-    FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size,
-    records::hosts::{HOST_PREFIX, HostRequest, REQUEST_RECORD},
-};
+use protection::{FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size};
+use records::{HOST_REQUEST, hosts::Request};
 use types::{Error, OsdId, Result, format_size};
 
 use super::{Projection, fits};
@@ -83,8 +81,8 @@ pub(super) fn grow(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Grow
 
 /// A drain records its request before it marks the host's OSDs out.
 fn is_draining(view: &View<'_>, host: &str) -> bool {
-    let stored = view.state.keys().get(&format!("{HOST_PREFIX}{host}/{REQUEST_RECORD}"));
-    stored.is_some_and(|stored| serde_json::from_slice::<HostRequest>(stored).is_ok_and(|it| it.is_draining()))
+    let stored = view.state.keys().get(&*HOST_REQUEST.of(host));
+    stored.is_some_and(|stored| serde_json::from_slice::<Request>(stored).is_ok_and(|it| it.is_draining()))
 }
 
 /// Returns one line for each pool.
@@ -92,6 +90,10 @@ fn raise(view: &View<'_>, draft: &mut Draft, pools: Vec<Pool>, size: u32, lacks_
     let (checkpoint, before, record) = (draft.checkpoint(), draft.map().clone(), Record::of(view.state)?);
     let mut lines = Vec::new();
     for mut pool in pools {
+        if pools::check_size_may_change(&pool).is_err() {
+            lines.push(format!("pool {} keeps its size: it has nosizechange set", pool.name));
+            continue;
+        }
         if lacks_hosts && before.crush.rule_name(pool.crush_rule) == Some(Domain::Host.rule_name()) {
             if Wish::of(&pool.options).is_some_and(|wish| wish != Wish::Auto) {
                 lines.push(format!("pool {} keeps its size: its failure domain needs more hosts", pool.name));

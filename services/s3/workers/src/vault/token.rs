@@ -3,17 +3,20 @@
 
 use std::{sync::Arc, time::Duration};
 
-use client::{Error, Result};
+use client::{Error, Result, records::S3_VAULT_TOKEN};
 use futures::future::BoxFuture;
-use protection::records::{TokenReport, VAULT_TOKEN_PREFIX};
+use protection::records::TokenReport;
 use s3_http::outbound::{Client, Url, in_time};
 use s3_store::{Storage, encryption::vault::VaultKey};
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use super::{REPLY_BYTES_MAX, REQUEST_TIMEOUT};
-use crate::worker::{Progress, Worker};
+use crate::{Progress, Worker};
 
 const CHECK_INTERVAL: Duration = Duration::from_mins(5);
+/// The monitors forget a report after a minute, and at an election.
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 /// Seconds before its end at which a token is reported. A short-lived one is reported for its last tenth, because Vault
 /// Agent renews a token before that.
 const NOTICE_SECONDS_MAX: u64 = 14 * 86_400;
@@ -47,7 +50,45 @@ fn problem_of(token: Result<Value>) -> Option<String> {
     (token["ttl"].as_u64().unwrap_or(0) <= notice).then(|| format!("expires at {end:.40}"))
 }
 
-pub(crate) struct TokenWorker(pub Arc<Storage>);
+pub(crate) struct TokenWorker {
+    storage: Arc<Storage>,
+    next_check: Instant,
+    /// Empty while the token is good.
+    problem: String,
+}
+
+impl TokenWorker {
+    pub fn new(storage: Arc<Storage>) -> Self {
+        Self { storage, next_check: Instant::now(), problem: String::new() }
+    }
+
+    async fn check(&mut self) -> Result<()> {
+        let Storage { cluster, clock, intents, keys, .. } = &*self.storage;
+        let problem = match keys.vault().await? {
+            Some(key) => problem_of(look_up(&key).await).unwrap_or_default(),
+            None => String::new(),
+        };
+        let is_quiet = std::mem::replace(&mut self.problem, problem).is_empty() && self.problem.is_empty();
+        // Monitors up to release 6 read the problem from a config-key.
+        let record = cluster.record(S3_VAULT_TOKEN.of(intents.name()));
+        if !is_quiet && !self.report().await? && !self.problem.is_empty() {
+            record.set(&json!(TokenReport::new(self.problem.clone(), clock.now().now_ms()))).await?;
+        } else {
+            record.publish(None).await?;
+        }
+        self.next_check = Instant::now() + CHECK_INTERVAL;
+        Ok(())
+    }
+
+    /// Returns whether the monitors know such reports.
+    async fn report(&self) -> Result<bool> {
+        let Storage { cluster, intents, .. } = &*self.storage;
+        match cluster.report_condition("S3_VAULT_TOKEN", intents.name(), &self.problem).await {
+            Err(error) if client::is_unknown_message(&error) => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
+    }
+}
 
 impl Worker for TokenWorker {
     fn name(&self) -> &'static str {
@@ -56,19 +97,13 @@ impl Worker for TokenWorker {
 
     fn work(&mut self) -> BoxFuture<'_, Result<Progress>> {
         Box::pin(async move {
-            let Storage { cluster, clock, intents, keys, .. } = &*self.0;
-            let problem = match keys.vault().await? {
-                Some(key) => problem_of(look_up(&key).await),
-                None => None,
-            };
-            let name = format!("{VAULT_TOKEN_PREFIX}{}", intents.name());
-            if let Some(problem) = problem {
-                let report = json!(TokenReport::new(problem, clock.now().now_ms()));
-                cluster.set_key_value(&name, report.to_string()).await?;
-            } else if cluster.key_value(&name).await?.is_some() {
-                cluster.command_line(&["config-key", "rm", &name], "").await?;
+            if !self.problem.is_empty() {
+                self.report().await?;
             }
-            Ok(Progress::Idle(CHECK_INTERVAL))
+            if Instant::now() >= self.next_check {
+                self.check().await?;
+            }
+            Ok(Progress::Idle(REPORT_INTERVAL))
         })
     }
 }
