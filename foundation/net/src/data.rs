@@ -4,6 +4,9 @@
 //! A session is one connection after its handshake. It delivers messages in order and whole, or it is closed; there
 //! is no reconnection inside: whoever wants one connects again and knows that what was not answered may be lost.
 //! Each side sends something at least every second and closes when it hears nothing for five.
+//!
+//! There are two exceptions to the order. Heartbeats go first, and on a slow link a small message passes the large ones
+//! of other PGs (`parts.rs`).
 
 mod admission;
 mod connect;
@@ -14,11 +17,13 @@ mod lending;
 mod listener;
 mod local;
 mod offload;
+mod parts;
 mod payload;
 mod receiver;
 mod record;
 mod sender;
 mod session;
+mod slow_link;
 mod stream;
 mod tunnel;
 pub(crate) mod tunnel_fuzzing;

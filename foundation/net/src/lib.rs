@@ -19,6 +19,7 @@ mod identity;
 mod key_file;
 mod key_source;
 mod limits;
+mod own_address;
 mod proof;
 mod slots;
 mod socket;
@@ -33,5 +34,7 @@ pub use identity::{ClusterKey, Identity, Peer, PeerAddress};
 pub use key_file::KeyFile;
 pub use key_source::ChangingKeys;
 pub use limits::ConnectionLimits;
+#[doc(hidden)]
+pub use own_address::{lacks_address, local_address_towards};
 pub use socket::listen;
 pub use visitors::{VisitorCounts, Visitors};

@@ -118,3 +118,7 @@ pub const RESERVE_OPERATION_BYTES_MAX: usize = 256 << 10;
 /// Free bytes on a monitor's disk below which it suspends itself. Write buffers, a compaction of the log and a large
 /// snapshot fit into them.
 pub const MONITOR_FREE_BYTES_MIN: u64 = 128 << 20;
+
+/// While bytes move over a slow link, a request without a reply is repeated only after this long. A session's queue of
+/// 128 MiB takes that time at 3.6 Mbit/s.
+pub const SLOW_LINK_PATIENCE: std::time::Duration = std::time::Duration::from_secs(300);

@@ -36,6 +36,13 @@ impl Time {
         Duration::from_nanos(self.nanoseconds.saturating_sub(earlier.nanoseconds))
     }
 
+    /// The time that is so much earlier, or zero.
+    #[must_use]
+    pub fn earlier_by(self, duration: Duration) -> Self {
+        let duration = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
+        Self { nanoseconds: self.nanoseconds.saturating_sub(duration) }
+    }
+
     /// When work that repeats is due again: the whole multiple of its interval that is nearest to one interval from now.
     ///
     /// So everything on a host that repeats falls together, and one waking, one write to each peer, does for all of it. The

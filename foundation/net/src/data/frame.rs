@@ -14,9 +14,13 @@ pub(super) const KIND_KEEP_ALIVE: u16 = 0xff01;
 pub(super) const KIND_GOODBYE: u16 = 0xff02;
 /// "I have read all of the frame": the body is its sequence.
 pub(super) const KIND_RECEIPT: u16 = 0xff03;
+/// The body is the next part of the payload that a frame with [`FLAG_PARTS`] has announced.
+pub(super) const KIND_PART: u16 = 0xff04;
 
 /// The sender wants a receipt for this frame.
 pub(super) const FLAG_RECEIPT: u16 = 1;
+/// The payload follows in frames of [`KIND_PART`]. Only a peer that has reported a slow link gets such a frame.
+pub(super) const FLAG_PARTS: u16 = 2;
 
 /// A frame's header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +65,7 @@ impl Header {
             payload_bytes: length_at(bytes, 16, "payload", limits::FRAME_PAYLOAD_BYTES_MAX)?,
             sequence: u64::from_le_bytes(*bytes[24..].first_chunk().expect("the header ends at 32")),
         };
-        if header.flags & !FLAG_RECEIPT != 0 {
+        if header.flags & !(FLAG_RECEIPT | FLAG_PARTS) != 0 {
             return Err(Error::invalid(format!("a frame has unknown flags {:#x}", header.flags)));
         }
         Ok(header)

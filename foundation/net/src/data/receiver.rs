@@ -13,25 +13,30 @@ use std::{
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio::{
     io::AsyncReadExt,
-    time::{Instant, Sleep, sleep_until, timeout},
+    time::{Instant, Sleep, sleep_until, timeout_at},
 };
 use types::{Error, ErrorKind, Result, limits};
 use wire::{ClientOp, Message, decode_message};
 
 use super::{
     admission::{ReceivePermit, Stall},
-    frame::{FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, KIND_SESSION_FIRST},
+    frame::{
+        FLAG_PARTS, FLAG_RECEIPT, HEADER_BYTES, Header, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_PART, KIND_RECEIPT,
+        KIND_SESSION_FIRST,
+    },
     offload::Job,
     payload::IncomingPayload,
     sender::Outgoing,
+    slow_link::Meter,
     stream::ReadStream,
 };
 use crate::Visitors;
 
 /// Silence after which a peer counts as gone.
 const DEAD_AFTER: Duration = Duration::from_secs(5);
-/// Silence after which another thread returns an incomplete payload, so that only the receiver detects a dead peer.
-const OFFLOAD_SILENCE_MAX: Duration = Duration::from_millis(500);
+/// Another thread returns an incomplete payload after this long, so that only the receiver detects a dead peer or a slow
+/// link.
+const OFFLOAD_TIME_MAX: Duration = Duration::from_millis(500);
 /// Bytes that one read may bring.
 const READ_BYTES: usize = 256 << 10;
 /// The size of a new session's buffer. It doubles up to [`READ_BYTES`] whenever a read brings half of it.
@@ -44,7 +49,7 @@ const READ_BYTES_MIN: usize = 16 << 10;
 /// they must be copied once more.
 const FRAMES_BETWEEN_LARGE: u64 = 4;
 /// Payloads from here on get a buffer of their own.
-const OWN_BUFFER_BYTES_MIN: usize = 128 << 10;
+pub(super) const OWN_BUFFER_BYTES_MIN: usize = 128 << 10;
 
 /// A frame whose large payload is still coming.
 #[derive(Debug)]
@@ -62,12 +67,13 @@ struct Offloaded {
 }
 
 impl Offloaded {
-    /// Reads until the payload is complete, the stream ends, or the peer pauses.
+    /// Reads until the payload is complete, the stream ends, or the time is over.
     async fn read(mut self) -> io::Result<Self> {
         self.incoming.follow_runtime()?;
         let payload = &mut self.pending.payload;
+        let deadline = Instant::now() + OFFLOAD_TIME_MAX;
         while !payload.is_whole() {
-            match timeout(OFFLOAD_SILENCE_MAX, self.incoming.read(payload.target())).await {
+            match timeout_at(deadline, self.incoming.read(payload.target())).await {
                 Ok(Ok(0)) | Err(_) => break,
                 Ok(bytes) => payload.advance(bytes?),
             }
@@ -88,7 +94,10 @@ fn read_error(error: &io::Error) -> Error {
 /// What has been found in the bytes read so far.
 enum Found {
     Message(Message),
-    KeepAlive,
+    /// With the notices of `slow_link.rs`.
+    KeepAlive(u8),
+    /// The header or a part of a payload that is not complete yet.
+    Part,
     /// The peer has read the frames up to this one.
     Receipt(u64),
     /// The peer closes the session, because.
@@ -105,7 +114,7 @@ enum Found {
 fn read_frame(header: &Header, body: &[u8], payload: Bytes) -> Result<Found> {
     let is_payload_right = buffers::checksum_of([&payload[..]]) == header.payload_crc;
     let mut found = match header.kind {
-        KIND_KEEP_ALIVE => Found::KeepAlive,
+        KIND_KEEP_ALIVE => Found::KeepAlive(body.first().copied().unwrap_or(0)),
         KIND_RECEIPT => {
             let sequence = body.try_into().map_err(|_| Error::invalid("invalid receipt: expected eight bytes"))?;
             Found::Receipt(u64::from_le_bytes(sequence))
@@ -155,6 +164,9 @@ pub struct SessionReceiver {
     buffer: BytesMut,
     buffer_bytes: usize,
     pending: Option<Pending>,
+    /// A frame whose payload arrives in parts, between other frames.
+    in_parts: Option<Pending>,
+    meter: Meter,
     /// Owns the values of `incoming` and `pending` while it runs.
     job: Option<Job<io::Result<Offloaded>>>,
     /// For the payload of `pending`, `job` or `waiting`.
@@ -188,6 +200,8 @@ impl SessionReceiver {
             buffer: BytesMut::new(),
             buffer_bytes: READ_BYTES_FIRST,
             pending: None,
+            in_parts: None,
+            meter: Meter::new(heard),
             job: None,
             receive_permit: None,
             stall: None,
@@ -257,7 +271,8 @@ impl SessionReceiver {
             match self.find_frame()? {
                 Found::Message(Message::ClientOp(op)) => self.waiting = Some(op),
                 Found::Message(message) => return Ok(Some(message)),
-                Found::KeepAlive => {}
+                Found::KeepAlive(0) | Found::Part => {}
+                Found::KeepAlive(notices) => self.outgoing.receive_notices(self.heard, notices),
                 Found::Receipt(sequence) => self.outgoing.hear_receipt(sequence),
                 // The peer's farewell after one's own says nothing new.
                 Found::Goodbye(_) if !self.outgoing.is_open() => return Ok(None),
@@ -302,9 +317,13 @@ impl SessionReceiver {
         self.incoming.follow_runtime()
     }
 
+    fn is_between_frames(&self) -> bool {
+        self.buffer.is_empty() && self.pending.is_none() && self.in_parts.is_none()
+    }
+
     /// The stream ended: properly between two frames, or by this side.
     fn end(&self) -> Result<Option<Message>> {
-        let is_between = self.buffer.is_empty() && self.pending.is_none();
+        let is_between = self.is_between_frames();
         if is_between || !self.outgoing.is_open() {
             return Ok(None);
         }
@@ -312,6 +331,7 @@ impl SessionReceiver {
     }
 
     async fn read(&mut self, missing: usize) -> Result<usize> {
+        let is_measured = !self.is_local && !self.is_between_frames();
         loop {
             let outcome = if let Some(pending) = &mut self.pending {
                 let outcome = tokio::select! {
@@ -345,7 +365,10 @@ impl SessionReceiver {
                     if self.pending.is_none() && bytes > self.buffer_bytes / 2 {
                         self.buffer_bytes = READ_BYTES.min(self.buffer_bytes * 2);
                     }
-                    self.heard = Instant::now();
+                    let before = std::mem::replace(&mut self.heard, Instant::now());
+                    if is_measured && self.meter.note(before, self.heard, bytes) {
+                        self.outgoing.note_slow_arrival(self.heard);
+                    }
                     return Ok(bytes);
                 }
                 Some(Err(_)) if !self.outgoing.is_open() => return Ok(0),
@@ -369,6 +392,19 @@ impl SessionReceiver {
         }
     }
 
+    /// Takes the part that ends at `end` in the buffer.
+    fn take_part(&mut self, end: usize) -> Result<Found> {
+        let part = &self.buffer[HEADER_BYTES..end];
+        if self.in_parts.as_mut().is_none_or(|pending| pending.payload.fill_from(part) < part.len()) {
+            return Err(Error::invalid("a part exceeds the payload that was announced"));
+        }
+        self.buffer.advance(end);
+        match self.in_parts.take_if(|pending| pending.payload.is_whole()) {
+            Some(whole) => read_frame(&whole.header, &whole.body, whole.payload.freeze()),
+            None => Ok(Found::Part),
+        }
+    }
+
     fn find_frame(&mut self) -> Result<Found> {
         if self.job.is_some() {
             return Ok(Found::Offloaded);
@@ -386,6 +422,10 @@ impl SessionReceiver {
         let header = Header::decode(head)?;
         let head_bytes = HEADER_BYTES + header.body_bytes;
         let has_own_buffer = header.payload_bytes >= OWN_BUFFER_BYTES_MIN;
+        let has_parts = header.flags & FLAG_PARTS != 0;
+        if has_parts && (!has_own_buffer || self.in_parts.is_some()) {
+            return Err(Error::invalid("a frame announces parts that are not expected"));
+        }
         let needed = if has_own_buffer { head_bytes } else { head_bytes + header.payload_bytes };
         if self.buffer.len() < needed {
             return Ok(Found::Missing(needed - self.buffer.len()));
@@ -400,6 +440,16 @@ impl SessionReceiver {
         if header.sequence != self.sequence {
             let (found, expected) = (header.sequence, self.sequence);
             return Err(Error::invalid(format!("received frame {found}, expected frame {expected}")));
+        }
+        if has_parts {
+            let body = self.buffer.split_to(head_bytes).split_off(HEADER_BYTES);
+            self.in_parts = Some(Pending { header, body, payload: IncomingPayload::new(header.payload_bytes) });
+            // The payload arrives slowly, and a slow sender holds no permit.
+            self.receive_permit = None;
+            return Ok(Found::Part);
+        }
+        if header.kind == KIND_PART && header.payload_bytes == 0 {
+            return self.take_part(head_bytes);
         }
         if has_own_buffer {
             self.large_until = self.sequence + FRAMES_BETWEEN_LARGE;

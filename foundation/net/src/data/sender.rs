@@ -24,13 +24,18 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 use types::{Error, RequestId, limits};
-use wire::{EncodedMessage, Message, encode_padded_message};
+use wire::{EncodedMessage, Message, PgBody, encode_padded_message};
 
 use super::{
     admission::SessionPermits,
-    frame::{FLAG_RECEIPT, HEADER_BYTES, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_RECEIPT, put_frame},
+    frame::{
+        FLAG_PARTS, FLAG_RECEIPT, HEADER_BYTES, KIND_GOODBYE, KIND_KEEP_ALIVE, KIND_PART, KIND_RECEIPT, put_frame,
+    },
     lending::{Loans, lend},
     offload::Offload,
+    parts::{Flow, PART_BYTES, Parts, passing},
+    receiver::OWN_BUFFER_BYTES_MIN,
+    slow_link::{NOTICE_DELAYED, NOTICE_SLOW},
     stream::WriteStream,
 };
 
@@ -57,6 +62,10 @@ const PIECES_PER_WRITE: usize = 2 * BATCH_FRAMES_MAX;
 const PIECES_USUAL: usize = 32;
 /// Bytes of a batch's headers and bodies for which memory is kept between two batches.
 const HEADS_KEPT_BYTES_MAX: usize = 64 << 10;
+/// How long the writer treats the link as slow after the peer has said so. Transfers often pause for some seconds.
+const SLOW_FOR: Duration = Duration::from_secs(30);
+/// The bytes that may wait in the kernel while the link is slow: a tenth of a second at 10 Mbit/s.
+const SLOW_UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// Bytes of a reason to close.
 const GOODBYE_BYTES_MAX: usize = 512;
 
@@ -136,6 +145,35 @@ struct Queued {
     class: Class,
     bytes: usize,
     answers: Option<RequestId>,
+    flow: Flow,
+}
+
+impl Queued {
+    fn is_large(&self) -> bool {
+        self.message.payload_bytes() >= OWN_BUFFER_BYTES_MIN
+    }
+}
+
+/// Which messages a message may pass in the queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Priority {
+    Ordinary,
+    /// Passes all others on a slow link.
+    Lease,
+    /// Passes all others.
+    Heartbeat,
+}
+
+impl Priority {
+    fn of(message: &Message) -> Self {
+        match message {
+            Message::Ping(_) | Message::Pong(_) => Self::Heartbeat,
+            Message::Pg(message) if matches!(message.body, PgBody::LeaseRequest { .. } | PgBody::LeaseGrant { .. }) => {
+                Self::Lease
+            }
+            _ => Self::Ordinary,
+        }
+    }
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -155,7 +193,32 @@ struct Queue {
     bytes: [usize; Class::COUNT],
     /// The newest frame of the peer's that waits for its receipt.
     receipt_owed: Option<u64>,
+    /// The notices for the next keep-alive, which is then due at once.
+    notices_owed: u8,
+    /// When either end last saw that a slow link delays the session.
+    delayed_at: Option<Instant>,
+    /// Until when the link towards the peer counts as slow.
+    slow_until: Option<Instant>,
     state: State,
+}
+
+impl Queue {
+    /// Moves the messages that go before the next part to `taken`. `in_parts` is the flow of the payload in progress.
+    fn take_for_slow_link(&mut self, in_parts: Option<Flow>, taken: &mut Vec<Queued>) {
+        taken.extend(self.urgent.drain(..));
+        if let Some(flow) = in_parts {
+            let sizes = self.ordinary.iter().map(|queued| (queued.flow, (!queued.is_large()).then_some(queued.bytes)));
+            for (removed, position) in passing(flow, sizes).into_iter().enumerate() {
+                taken.extend(self.ordinary.remove(position - removed));
+            }
+            return;
+        }
+        let mut bytes = 0;
+        while let Some(queued) = self.ordinary.pop_front_if(|queued| bytes < PART_BYTES && !queued.is_large()) {
+            bytes += queued.bytes;
+            taken.push(queued);
+        }
+    }
 }
 
 /// What senders, writer and receiver of one session share.
@@ -200,6 +263,28 @@ impl Outgoing {
     pub(super) fn owe_receipt(&self, sequence: u64) {
         self.queue().receipt_owed = Some(sequence);
         self.ready.notify_one();
+    }
+
+    /// The peer's frames arrive slowly.
+    pub(super) fn note_slow_arrival(&self, now: Instant) {
+        self.queue().delayed_at = Some(now);
+        self.owe_notice(NOTICE_SLOW);
+    }
+
+    fn owe_notice(&self, notice: u8) {
+        self.queue().notices_owed |= notice;
+        self.ready.notify_one();
+    }
+
+    /// Handles the notices of a keep-alive.
+    pub(super) fn receive_notices(&self, now: Instant, notices: u8) {
+        let mut queue = self.queue();
+        if notices & (NOTICE_SLOW | NOTICE_DELAYED) != 0 {
+            queue.delayed_at = Some(now);
+        }
+        if notices & NOTICE_SLOW != 0 {
+            queue.slow_until = Some(now + SLOW_FOR);
+        }
     }
 
     /// The peer has read the frames up to this one.
@@ -248,7 +333,7 @@ impl Outgoing {
         }
     }
 
-    fn enqueue(&self, queued: &mut Option<Queued>, is_urgent: bool) -> Result<(), SendError> {
+    fn enqueue(&self, queued: &mut Option<Queued>, priority: Priority) -> Result<(), SendError> {
         let Some(entry) = queued.as_ref() else { return Ok(()) };
         let mut queue = self.queue();
         if queue.state != State::Open {
@@ -259,6 +344,7 @@ impl Outgoing {
             return Err(SendError::Full);
         }
         queue.bytes[entry.class.index()] += entry.bytes;
+        let is_urgent = priority == Priority::Heartbeat || priority == Priority::Lease && queue.slow_until.is_some();
         let list = if is_urgent { &mut queue.urgent } else { &mut queue.ordinary };
         list.extend(queued.take());
         drop(queue);
@@ -292,11 +378,7 @@ impl SessionSender {
             let text = format!("a message of {body} and {payload} bytes does not fit a frame");
             return Err(SendError::TooLarge(text));
         }
-        Ok(Queued { message: encoded, class, bytes: HEADER_BYTES + body + payload, answers })
-    }
-
-    fn is_urgent(message: &Message) -> bool {
-        matches!(message, Message::Ping(_) | Message::Pong(_))
+        Ok(Queued { message: encoded, class, bytes: HEADER_BYTES + body + payload, answers, flow: Flow::of(message) })
     }
 
     /// Queues the message if there is room for it now. It arrives whole and in order, or the session ends.
@@ -311,7 +393,7 @@ impl SessionSender {
 
     /// Queues `encoded`, which must be the encoding of `message`. A message for several peers is thus encoded once.
     pub fn try_send_encoded(&self, message: &Message, encoded: EncodedMessage) -> Result<(), SendError> {
-        self.outgoing.enqueue(&mut Some(Self::to_queue(message, encoded)?), Self::is_urgent(message))
+        self.outgoing.enqueue(&mut Some(Self::to_queue(message, encoded)?), Priority::of(message))
     }
 
     /// Queues the message as soon as there is room for it.
@@ -321,7 +403,7 @@ impl SessionSender {
             let room = self.outgoing.room.notified();
             tokio::pin!(room);
             room.as_mut().enable();
-            match self.outgoing.enqueue(&mut queued, Self::is_urgent(message)) {
+            match self.outgoing.enqueue(&mut queued, Priority::of(message)) {
                 Err(SendError::Full) => room.await,
                 outcome => return outcome,
             }
@@ -341,6 +423,19 @@ impl SessionSender {
     /// Whether messages are still taken.
     pub fn is_open(&self) -> bool {
         self.outgoing.is_open()
+    }
+
+    /// How long ago bytes of the session last moved over a slow link, in either direction. While they do, the peer is
+    /// alive, and a late reply is no reason to repeat a request.
+    #[doc(hidden)]
+    pub fn since_delayed(&self) -> Option<Duration> {
+        self.outgoing.queue().delayed_at.map(|at| at.elapsed())
+    }
+
+    /// Tells the peer that its replies wait for a slow link to another host.
+    #[doc(hidden)]
+    pub fn announce_delay(&self) {
+        self.outgoing.owe_notice(NOTICE_DELAYED);
     }
 
     /// Whether it is the same session.
@@ -436,6 +531,10 @@ struct Writer {
     batch: Batch,
     /// Taken from the queue on the way to the batch.
     taken: Vec<Queued>,
+    /// The message whose payload is being sent in parts.
+    in_parts: Option<(Queued, Parts)>,
+    /// Whether the socket is set up for a slow link.
+    is_slow: bool,
     /// When something was written last.
     written_at: Instant,
 }
@@ -453,7 +552,17 @@ enum Step {
 impl Writer {
     fn new(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, may_lend: bool) -> Self {
         let (batch, taken) = (Batch::default(), Vec::new());
-        Self { outgoing, stream, may_lend, sequence: 0, batch, taken, written_at: Instant::now() }
+        Self {
+            outgoing,
+            stream,
+            may_lend,
+            sequence: 0,
+            batch,
+            taken,
+            in_parts: None,
+            is_slow: false,
+            written_at: Instant::now(),
+        }
     }
 
     fn put(&mut self, kind: u16, body: &[u8], payload: Vec<Bytes>) {
@@ -468,15 +577,23 @@ impl Writer {
 
     fn next_step(&mut self) -> Step {
         let mut queue = self.outgoing.queue();
+        queue.slow_until.take_if(|until| *until < self.written_at);
+        let is_slow = queue.slow_until.is_some() || self.in_parts.is_some();
+        let mut large = None;
+        if is_slow {
+            queue.take_for_slow_link(self.in_parts.as_ref().map(|(queued, _)| queued.flow), &mut self.taken);
+            large = queue.ordinary.pop_front_if(|queued| self.in_parts.is_none() && queued.is_large());
+        }
         let (mut bytes, mut pieces) = (0, 0);
-        while self.taken.len() < BATCH_FRAMES_MAX && bytes < BATCH_BYTES_MAX && pieces < BATCH_PIECES_MAX {
+        while !is_slow && self.taken.len() < BATCH_FRAMES_MAX && bytes < BATCH_BYTES_MAX && pieces < BATCH_PIECES_MAX {
             let Some(queued) = queue.urgent.pop_front().or_else(|| queue.ordinary.pop_front()) else { break };
             bytes += queued.bytes;
             pieces += queued.message.payload.len() + 1;
             self.taken.push(queued);
         }
         let receipt = queue.receipt_owed.take();
-        if self.taken.is_empty() && receipt.is_none() {
+        let notices = std::mem::take(&mut queue.notices_owed);
+        if self.taken.is_empty() && receipt.is_none() && notices == 0 && large.is_none() && self.in_parts.is_none() {
             return match std::mem::take(&mut queue.state) {
                 State::Open => Step::Wait,
                 State::Closing(reason) => {
@@ -493,16 +610,44 @@ impl Writer {
         if let Some(sequence) = receipt {
             self.put(KIND_RECEIPT, &sequence.to_le_bytes(), Vec::new());
         }
-        if let Some(offload) = self.outgoing.offload_for(bytes) {
+        if notices != 0 {
+            self.put(KIND_KEEP_ALIVE, &[notices], Vec::new());
+        }
+        if std::mem::replace(&mut self.is_slow, is_slow) != is_slow
+            && let Err(error) = self.stream.limit_unsent(is_slow.then_some(SLOW_UNSENT_BYTES_MAX))
+        {
+            tracing::debug!(%error, "cannot limit the unsent bytes of a socket");
+        }
+        if let Some(offload) = self.outgoing.offload_for(bytes).filter(|_| !is_slow) {
             return Step::Offload(offload.clone());
         }
         self.put_taken();
+        if is_slow {
+            self.put_part(large);
+        }
         Step::Write
+    }
+
+    /// Adds the next part of the payload in progress. `large` is a message whose payload begins now.
+    fn put_part(&mut self, large: Option<Queued>) {
+        if let Some(mut queued) = large {
+            let EncodedMessage { kind, body, payload } = &mut queued.message;
+            self.sequence += 1;
+            put_frame(&mut self.batch.heads, *kind, FLAG_PARTS, self.sequence, body, payload);
+            let parts = Parts::new(std::mem::take(payload));
+            self.in_parts = Some((queued, parts));
+        }
+        let Some(part) = self.in_parts.as_mut().map(|(_, parts)| parts.take()) else { return };
+        self.put(KIND_PART, &part, Vec::new());
+        if let Some((queued, _)) = self.in_parts.take_if(|(_, parts)| parts.is_empty()) {
+            self.batch.freed[queued.class.index()] += queued.bytes;
+            self.batch.answered.extend(queued.answers);
+        }
     }
 
     fn put_taken(&mut self) {
         let mut taken = std::mem::take(&mut self.taken);
-        for Queued { message: EncodedMessage { kind, body, payload }, class, bytes, answers } in taken.drain(..) {
+        for Queued { message: EncodedMessage { kind, body, payload }, class, bytes, answers, .. } in taken.drain(..) {
             self.put(kind, &body, payload);
             self.batch.freed[class.index()] += bytes;
             self.batch.answered.extend(answers);

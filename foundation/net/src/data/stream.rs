@@ -42,6 +42,11 @@ pub(super) trait WriteStream: AsyncWrite + fmt::Debug + Send + Unpin {
     fn socket(&mut self) -> Option<&mut dyn Socket> {
         None
     }
+
+    /// See [`Socket::limit_unsent`].
+    fn limit_unsent(&self, _bytes: Option<u32>) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A system call that sends what there is room for, and says how many bytes that were.
@@ -54,6 +59,11 @@ pub(super) trait Socket: Send {
 
     /// Ends one direction or both.
     fn shut_down(&self, how: Shutdown) -> io::Result<()>;
+
+    /// Limits the bytes that wait in the kernel, where no later message can pass them. `None` lifts the limit.
+    fn limit_unsent(&self, _bytes: Option<u32>) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Both directions of a connection together, as its handshake uses it.
@@ -87,6 +97,11 @@ impl Socket for OwnedWriteHalf {
 
     fn shut_down(&self, how: Shutdown) -> io::Result<()> {
         SockRef::from(self.as_ref()).shutdown(how)
+    }
+
+    fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
+        // Zero selects the system's default.
+        SockRef::from(self.as_ref()).set_tcp_notsent_lowat(bytes.unwrap_or(0))
     }
 }
 
@@ -127,6 +142,10 @@ impl<S: Socket + fmt::Debug + Unpin> WriteStream for PlainWriter<S> {
 
     fn socket(&mut self) -> Option<&mut dyn Socket> {
         Some(&mut self.0)
+    }
+
+    fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
+        self.0.limit_unsent(bytes)
     }
 }
 

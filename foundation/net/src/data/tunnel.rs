@@ -243,6 +243,10 @@ impl WriteStream for Writer {
     fn end(&self) -> io::Result<()> {
         self.stream.end()
     }
+
+    fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
+        self.stream.limit_unsent(bytes)
+    }
 }
 
 #[cfg(test)]

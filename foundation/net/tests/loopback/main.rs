@@ -9,6 +9,7 @@ mod limits;
 mod liveness;
 mod offload;
 mod sessions;
+mod slow_links;
 
 use std::{net::SocketAddr, time::Duration};
 
