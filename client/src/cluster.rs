@@ -157,6 +157,7 @@ impl Cluster {
         };
         let map = first_map(&monitors, config, deadline).await?;
 
+        let own_address = map.monitor_addresses().find_map(|monitor| net::local_address_towards(monitor).ok());
         let (maps, maps_seen) = watch::channel(map);
         let (resets, resets_seen) = watch::channel(0);
         let (shares, shares_heard) = mpsc::channel(SHARES_MAX);
@@ -172,6 +173,9 @@ impl Cluster {
         let tickets = Arc::new(Tickets::new(identity, claim.clone(), Arc::clone(&monitors)));
         let driver = Driver::new(client, settings, tickets, channels);
         driver.set_direct_reads(reads_directly);
+        if let Some(address) = own_address {
+            driver.set_own_address(address);
+        }
         let runner = tokio::spawn(Arc::clone(&driver).run(shares_heard)).abort_handle();
         let scope =
             Scope { submitter: Submitter::new(driver, client, options.timeout), monitor_timeout: options.timeout };

@@ -21,8 +21,9 @@ pub(crate) fn are_allowed() -> Result<bool> {
 }
 
 impl Cluster {
-    /// Sets whether this connection reads large ranges of erasure-coded objects directly from the data shards. The
-    /// results are the same either way. Direct reads are on unless the environment has `IKA_NO_DIRECT_READS=true`.
+    /// Sets whether this connection reads large ranges of erasure-coded objects directly from the data shards, and
+    /// those of replicated objects from the nearest replica. The results are the same either way. Direct reads are on
+    /// unless the environment has `IKA_NO_DIRECT_READS=true`.
     ///
     /// ```
     /// # testing::run(async |pool| {

@@ -25,7 +25,7 @@ use map::{ClusterMap, MapFollower, PublishedMap};
 use rustc_hash::FxHashMap;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use types::{ClientId, Error, ErrorCode, OsdId, Result, Time};
+use types::{ClientId, Error, ErrorCode, OsdId, Result, Time, limits::SLOW_LINK_PATIENCE};
 use wire::{DIRECT_READ_BYTES_MIN, MapShare, Message, OpFailure, VerifyPage, VerifyRequest};
 
 use crate::{
@@ -163,6 +163,10 @@ impl Driver {
 
     pub fn set_direct_reads(&self, is_enabled: bool) {
         self.enter(|state| state.table.set_direct_reads(is_enabled.then_some(DIRECT_READ_BYTES_MIN)));
+    }
+
+    pub fn set_own_address(&self, address: std::net::IpAddr) {
+        self.enter(|state| state.table.set_own_address(address));
     }
 
     pub fn has_other_history(&self) -> bool {
@@ -303,6 +307,10 @@ impl State {
                 late.submission.handle,
                 Completion::Reply(Err(OpFailure { error, step: None })),
             );
+        }
+        let now = boot_clock_now();
+        for (osd, age) in self.sessions.delayed().filter(|(_, age)| *age < SLOW_LINK_PATIENCE) {
+            self.table.note_slow_link(osd, now.earlier_by(age));
         }
         self.handle(Event::Tick);
     }

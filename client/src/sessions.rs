@@ -15,6 +15,7 @@ use std::{
         Arc, OnceLock, Weak,
         atomic::{AtomicUsize, Ordering},
     },
+    time::Duration,
 };
 
 use net::{
@@ -162,6 +163,11 @@ impl Sessions {
         let mut keys = [(osd, Path::Data), (osd, Path::Liveness)].into_iter();
         let key = keys.find(|key| self.open.get(key).is_some_and(|open| open.number == session));
         key.and_then(|key| self.open.remove(&key)).is_some()
+    }
+
+    /// The OSDs whose sessions a slow link has delayed, each with the time since it last did.
+    pub fn delayed(&self) -> impl Iterator<Item = (OsdId, Duration)> {
+        self.open.iter().filter_map(|((osd, _), open)| Some((*osd, open.line.sender.get()?.since_delayed()?)))
     }
 
     /// Ends sessions with OSDs that are elsewhere now, or nowhere.

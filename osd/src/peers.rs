@@ -40,6 +40,9 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_millis(100);
 /// dying does that, and a moment later its host refuses, which is what we want to know.
 const UNASKED_ATTEMPTS_MAX: u32 = 5;
 
+/// The least time between two checks for slow links, each of which visits every session with an OSD.
+const SLOW_LINKS_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Tells the events of one attempt from those of the one before.
 pub(crate) type Attempt = u64;
 
@@ -108,12 +111,15 @@ pub(crate) struct Peers {
     /// The OSDs for which a message was dropped since their last session (invariant 3).
     dropped: BTreeSet<OsdId>,
     attempts: Attempt,
+    /// The sessions in `senders` whose peers are not OSDs.
+    clients: BTreeSet<SessionId>,
+    slow_links_taken: Time,
 }
 
 impl Peers {
     pub fn new(identity: Rc<Identity>, sessions: Sessions) -> Self {
-        let (senders, peers, visits, dropped) = Default::default();
-        Self { identity, sessions, senders, peers, visits, dropped, attempts: 0 }
+        let (senders, peers, visits, dropped, clients) = Default::default();
+        Self { identity, sessions, senders, peers, visits, dropped, attempts: 0, clients, slow_links_taken: Time::ZERO }
     }
 
     /// Follows what becomes of sessions.
@@ -123,6 +129,9 @@ impl Peers {
                 if let (Some(osd), Opener::Other { hears_answers }) = (peer.entity.osd_id(), opener) {
                     let link = Link { session, sender: sender.clone() };
                     self.visited(now, (osd, peer.nonce), link, hears_answers, heard);
+                }
+                if peer.entity.osd_id().is_none() {
+                    self.clients.insert(session);
                 }
                 self.senders.insert(session, sender);
                 heard.push_back(Event::SessionOpened { session, peer });
@@ -278,6 +287,7 @@ impl Peers {
     /// everybody knows within milliseconds instead of a ping's time.
     fn closed(&mut self, session: SessionId, heard: &mut Heard) {
         self.senders.remove(&session);
+        self.clients.remove(&session);
         heard.push_back(Event::SessionClosed(session));
         self.visits.retain(|_, visit| visit.link.session != session);
         let is_its = |peer: &Peer| matches!(&peer.state, State::Open(link) if link.session == session);
@@ -285,6 +295,28 @@ impl Peers {
             self.open((osd, peer.nonce), peer.address, 1, VecDeque::new());
             heard.push_back(Event::PeerReset(osd));
         }
+    }
+
+    /// The OSDs whose sessions a slow link has delayed since the previous call, each with the time at which it last did.
+    /// The replies to clients then wait too, so the clients are told.
+    pub fn take_slow_links(&mut self, now: Time) -> Vec<(OsdId, Time)> {
+        let period = now.since(self.slow_links_taken);
+        if period < SLOW_LINKS_INTERVAL {
+            return Vec::new();
+        }
+        self.slow_links_taken = now;
+        let own = self.peers.iter().filter_map(|(osd, peer)| match &peer.state {
+            State::Open(link) => Some((*osd, link)),
+            State::Opening { .. } | State::FailedAt(_) => None,
+        });
+        let links = own.chain(self.visits.iter().map(|((osd, _), visit)| (*osd, &visit.link)));
+        let delayed = |(osd, link): (OsdId, &Link)| Some((osd, link.sender.since_delayed()?));
+        let recent = links.filter_map(delayed).filter(|(_, age)| *age <= period);
+        let slow: Vec<(OsdId, Time)> = recent.map(|(osd, age)| (osd, now.earlier_by(age))).collect();
+        if !slow.is_empty() {
+            self.clients.iter().filter_map(|session| self.senders.get(session)).for_each(SessionSender::announce_delay);
+        }
+        slow
     }
 
     /// Closes the session to an OSD that is down or has moved.

@@ -159,6 +159,9 @@ impl Worker {
             if let Some(wait) = self.cpu_wait.take(now) {
                 self.give(now, Event::CpuWait(wait))?;
             }
+            for (osd, moved) in self.peers.take_slow_links(now) {
+                self.machine.note_slow_link(osd, moved);
+            }
             self.give(now, Event::Tick)?;
         }
         while !self.asked.is_empty() {

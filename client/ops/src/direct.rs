@@ -1,5 +1,5 @@
 //! Direct reads: the primary names an object's version, and the client reads that version from the data shards
-//! (decision 0490; `wire` describes the messages).
+//! (decision 0490; `wire` describes the messages), or from a replica that is nearer than the primary (decision 0820).
 //!
 //! Owns: which reads may be referred, their requests to shards, and the OSDs to avoid. Does not know: how the table
 //! repeats an operation.
@@ -11,21 +11,25 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
+    net::IpAddr,
     time::Duration,
 };
 
 use bytes::Bytes;
-use map::ErasureLayout;
-use types::{Extent, OsdId, Time, simulation::SituationBug};
+use map::{ErasureLayout, PublishedMap};
+use types::{Extent, OsdId, Release, Time, simulation::SituationBug};
 use wire::{OpFailure, OpSuccess, SubOpResult, direct_read_of};
 
-use crate::{Submission, operation::Lane, target::Interval};
+use crate::{Submission, nearness::Nearness, operation::Lane, target::Interval};
 
 /// How long the shards may take. A primary waits as long before it decodes from other shards.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long reads go through the primary after a shard's OSD timed out or lost its session. The monitors mark a dead
 /// OSD down within this time.
 const AVOID_FOR: Duration = Duration::from_secs(10);
+
+/// A replica is read like the only data shard of a code.
+const REPLICA_LAYOUT: ErasureLayout = ErasureLayout { data_shards: 1, parity_shards: 0, stripe_unit: u32::MAX };
 
 /// An operation's lane and sequence.
 pub(crate) type Key = (Lane, u64);
@@ -65,7 +69,9 @@ impl DirectRead {
             chunks.push(self.parts[position].split_to(index(length)));
             at += length;
         }
-        self.referral.results[self.step] = SubOpResult::Data(concatenate(&chunks));
+        let data =
+            if self.layout == REPLICA_LAYOUT && chunks.len() == 1 { chunks.remove(0) } else { concatenate(&chunks) };
+        self.referral.results[self.step] = SubOpResult::Data(data);
         self.referral
     }
 
@@ -86,8 +92,9 @@ impl DirectRead {
             return false;
         };
         let is_current = (version, size) == (self.referral.version, self.size);
-        let is_right = (is_current || SituationBug::StaleShardRead.is_planted())
-            && data.len() as u64 == self.extent_on(position).length;
+        let bug =
+            if self.layout == REPLICA_LAYOUT { SituationBug::StaleReplicaRead } else { SituationBug::StaleShardRead };
+        let is_right = (is_current || bug.is_planted()) && data.len() as u64 == self.extent_on(position).length;
         if is_right {
             self.parts[usize::from(position)] = data;
         }
@@ -148,11 +155,16 @@ pub(crate) struct DirectReads {
     /// Complete reads with their callers' handles, until the shell takes them.
     complete: VecDeque<(u64, Box<DirectRead>)>,
     counts: DirectReadCounts,
+    nearness: Nearness,
 }
 
 impl DirectReads {
     pub fn set_bytes_min(&mut self, bytes_min: Option<u64>) {
         self.bytes_min = bytes_min;
+    }
+
+    pub fn set_own_address(&mut self, address: IpAddr) {
+        self.nearness = Nearness::of(address);
     }
 
     pub fn counts(&self) -> DirectReadCounts {
@@ -165,10 +177,27 @@ impl DirectReads {
         self.bytes_min.is_some_and(|min| read().is_some_and(|(_, extent)| extent.length >= min))
     }
 
-    /// The OSD of each data shard, unless one is absent or avoided.
-    pub fn sources(&self, now: Time, interval: &Interval, layout: ErasureLayout) -> Option<Vec<OsdId>> {
-        let is_usable = |osd: &OsdId| self.avoided.get(osd).is_none_or(|until| *until <= now);
-        (0..layout.data_shards).map(|position| interval.osd_at(index(position.into())).filter(is_usable)).collect()
+    /// The layout and the OSDs from which a PG can be read directly now: all data shards, or the nearest replica.
+    pub fn sources(
+        &mut self,
+        now: Time,
+        map: &PublishedMap,
+        interval: &Interval,
+    ) -> Option<(ErasureLayout, Vec<OsdId>)> {
+        let pool = map.pools.get(&interval.pg.pool)?;
+        let is_usable = |osd: &OsdId| map.is_up(*osd) && self.avoided.get(osd).is_none_or(|until| *until <= now);
+        let usable_at = |position: u32| interval.osd_at(index(position.into())).filter(is_usable);
+        match pool.erasure() {
+            Some(layout) if map.daemons_support(Release::FOURTH) => {
+                Some((layout, (0..layout.data_shards).map(usable_at).collect::<Option<_>>()?))
+            }
+            None if map.daemons_support(Release::SEVENTH) => {
+                self.nearness.follow(map);
+                let replica = self.nearness.nearer_than(interval.primary?.0, (0..pool.size).filter_map(usable_at))?;
+                Some((REPLICA_LAYOUT, vec![replica]))
+            }
+            _ => None,
+        }
     }
 
     pub fn offer(&mut self, key: Key) {
@@ -235,6 +264,16 @@ impl DirectReads {
     pub fn deadline(&self, key: Key) -> Option<Time> {
         let Phase::Fetching { deadline, .. } = self.open.get(&key)? else { return None };
         Some(*deadline)
+    }
+
+    /// Restarts the timeout at `moved` if the operation awaits a part from this OSD. Returns whether it does.
+    pub fn note_slow_link(&mut self, key: Key, osd: OsdId, moved: Time) -> bool {
+        let Some(Phase::Fetching { awaited, deadline, .. }) = self.open.get_mut(&key) else { return false };
+        let is_awaited = awaited.iter().any(|request| request.to == osd);
+        if is_awaited {
+            *deadline = (moved + SHARD_TIMEOUT).max(*deadline);
+        }
+        is_awaited
     }
 
     /// Whether the operation's shards have timed out. If so, their OSDs are avoided from now on.

@@ -10,6 +10,7 @@ mod budget;
 mod check;
 mod direct;
 mod event;
+mod nearness;
 mod open;
 mod operation;
 mod settings;

@@ -51,6 +51,7 @@ use crate::{
 
 mod forgotten;
 mod referrals;
+mod slow_links;
 #[cfg(test)]
 mod tests;
 mod waits;

@@ -7,7 +7,7 @@
 //! shards → client    the shard's version of the object, with the results `Stat` and `Data`
 //! ```
 //!
-//! All of this needs `require_osd_release` 4.
+//! All of this needs `require_osd_release` 4. From 7 on, a replica can be read in the same way, as position 0.
 
 use types::Extent;
 

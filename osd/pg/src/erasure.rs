@@ -27,7 +27,7 @@ use osd_erasure::Layout;
 use types::LogVersion;
 
 pub(crate) use self::{
-    direct::{DirectServer, ShardRequest},
+    direct::{DirectServer, ShardRequest, is_stale_read_planted},
     load::{Loads, Waiter},
     undo::UndoLog,
     write::{Change, OldContent, ShardWrite},

@@ -24,6 +24,7 @@ mod metadata;
 mod missing;
 pub mod offline;
 mod outbox;
+mod patience;
 mod peer;
 mod peering;
 mod pg;

@@ -38,6 +38,7 @@ use crate::{
     metadata::Metadata,
     offline::CREATION_UNKNOWN,
     outbox::{Outbox, Pending},
+    patience::Patience,
     peer::Peers,
     peering::{Peering, PeeringHandler, RollbackEvidence, Stage},
     recovery::{Availability, Recovery, RecoveryHandler},
@@ -80,6 +81,7 @@ pub struct Pg {
     merge_ready: Option<(Epoch, LogVersion)>,
     /// When messages without a reply are sent again.
     retry_at: Time,
+    patience: Patience,
 }
 
 impl Pg {
@@ -214,6 +216,7 @@ impl Pg {
             routine_until: None,
             merge_ready: None,
             retry_at: now + config.retry,
+            patience: Patience::default(),
             view: View {
                 config,
                 pg,

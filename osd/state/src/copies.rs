@@ -55,6 +55,8 @@ struct Copy {
     asked: Option<OsdId>,
     /// Who acted for the source's group then: a question does not outlive that.
     acting: Vec<Option<OsdId>>,
+    /// When the open question was sent.
+    asked_at: Time,
     /// When it is asked, or asked again.
     due: Time,
     restarts: u32,
@@ -198,6 +200,7 @@ impl Copies {
             is_open: false,
             asked: None,
             acting: Vec::new(),
+            asked_at: now,
             due: now,
             restarts: 0,
         };
@@ -213,6 +216,15 @@ impl Copies {
     pub fn forget_answers_of(&mut self, now: Time, osd: OsdId) {
         for copy in self.open.values_mut().filter(|copy| copy.asked == Some(osd)) {
             copy.due = copy.due.min(now + PAUSE);
+        }
+    }
+
+    /// The silence of this OSD counts from `moved`, when its bytes last moved over a slow link.
+    pub fn note_slow_link(&mut self, osd: OsdId, moved: Time) {
+        // A question whose session has ended is due sooner than after a silence, and stays so.
+        let is_waiting = |copy: &Copy| copy.is_open && copy.due >= copy.asked_at + SILENCE;
+        for copy in self.open.values_mut().filter(|copy| copy.asked == Some(osd) && is_waiting(copy)) {
+            copy.due = copy.due.max(moved.min(copy.asked_at + limits::SLOW_LINK_PATIENCE) + SILENCE);
         }
     }
 
@@ -257,7 +269,7 @@ impl Copies {
             match located(map, copy) {
                 Ok((Placement { acting_primary: primary, acting, .. }, pg, hash)) => {
                     (copy.asked, copy.acting) = (primary, acting);
-                    copy.due = now + SILENCE;
+                    (copy.asked_at, copy.due) = (now, now + SILENCE);
                     copy.is_open = true;
                     questions.extend(primary.map(|primary| (primary, question(self.client, copy, map, pg, hash))));
                 }

@@ -11,7 +11,7 @@ use std::{
 use types::{BootNonce, OsdId, Seed, SeededRandom, Time};
 use wire::{FaultReport, NetworkStack, SlowLink};
 
-use crate::symptoms::Episodes;
+use crate::{distance::Distance, symptoms::Episodes};
 
 /// An OSD watches this many OSDs with the next higher numbers, and continues at the lowest after the highest. Each OSD
 /// thus has as many watchers, even if it shares few PGs or none.
@@ -64,6 +64,7 @@ struct Watched {
     /// The arrival of each reply within [`FaultReport::WINDOW`]; empty for a peer in the same network stack.
     replies: VecDeque<Time>,
     slow_replies: Episodes,
+    distance: Distance,
     /// Whether its last reply said that its device makes no progress.
     is_hung: bool,
 }
@@ -118,6 +119,7 @@ impl Heartbeats {
                 background_share: None,
                 replies: VecDeque::new(),
                 slow_replies: Episodes::new(SlowLink::SLOW_PING),
+                distance: Distance::default(),
                 is_hung: false,
             });
         }
@@ -136,6 +138,25 @@ impl Heartbeats {
             watched.delay = delay.max(watched.delay * 3 / 4);
         }
         std::mem::take(&mut watched.reported)
+    }
+
+    /// The peer's bytes were still moving at this time, so its replies may only be late. That excuses no hung device.
+    pub fn excuse_until(&mut self, osd: OsdId, moved: Time) {
+        if let Some(watched) = self.watched.get_mut(&osd).filter(|watched| !watched.is_hung) {
+            watched.heard = watched.heard.max(moved);
+        }
+    }
+
+    /// Updates the peer's distance with the round trip of a heartbeat.
+    pub fn note_distance(&mut self, now: Time, osd: OsdId, sent: Time, has_background_work: bool) {
+        if let Some(watched) = self.watched.get_mut(&osd) {
+            watched.distance.note(now, now.since(sent), has_background_work);
+        }
+    }
+
+    /// The round-trip time to a peer without any queue. Zero if it is unknown.
+    pub fn distance(&self, osd: OsdId) -> Duration {
+        self.watched.get(&osd).map_or(Duration::ZERO, |watched| watched.distance.estimate())
     }
 
     /// Notes where an OSD lives, by its own word.

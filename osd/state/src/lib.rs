@@ -20,6 +20,7 @@ mod config;
 mod copies;
 mod device_time;
 mod device_work;
+mod distance;
 mod event;
 mod heartbeat;
 mod lineage;

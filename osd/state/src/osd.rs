@@ -4,6 +4,7 @@ mod admission;
 mod liveness;
 mod maps;
 mod pgs;
+mod slow_links;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

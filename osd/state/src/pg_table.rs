@@ -40,6 +40,11 @@ impl PgTable {
         self.entries.get_mut(&id).map(|entry| &mut entry.pg)
     }
 
+    /// Changes no PG's deadline, so it needs no [`Self::refresh`].
+    pub fn note_slow_link(&mut self, osd: types::OsdId, moved: Time) {
+        self.entries.values_mut().for_each(|entry| entry.pg.note_slow_link(osd, moved));
+    }
+
     pub fn contains(&self, id: ShardedPgId) -> bool {
         self.entries.contains_key(&id)
     }

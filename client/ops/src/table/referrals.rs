@@ -2,8 +2,9 @@
 //!
 //! An operation stays `Sent` while its shards are read. Whatever makes the table repeat it also ends the direct read.
 
-use map::ErasureLayout;
-use types::{Epoch, OsdId, Release, RequestId, Time};
+use std::net::IpAddr;
+
+use types::{Epoch, RequestId, Time};
 use wire::{ClientOp, ClientReply, OpFlags, OpSuccess, SnapshotContext, StepSet, SubOp};
 
 use super::Table;
@@ -19,6 +20,12 @@ impl Table {
     /// the primary serves all reads. A shell that enables direct reads calls [`Self::next_direct_read`] after each event.
     pub fn set_direct_reads(&mut self, bytes_min: Option<u64>) {
         self.direct.set_bytes_min(bytes_min);
+    }
+
+    /// Also lets direct reads use a replica that is nearer to this address than the primary is.
+    #[doc(hidden)]
+    pub fn set_own_address(&mut self, address: IpAddr) {
+        self.direct.set_own_address(address);
     }
 
     /// A direct read that is complete, with its caller's handle. Such a read gets no [`Action::Complete`].
@@ -43,19 +50,12 @@ impl Table {
             let mut earlier = self.operations.lane(key.0).take_while(|(other, _)| *other < sequence);
             earlier.any(|(_, other)| other.is_write)
         };
-        if !self.direct.suits(&operation.submission) || self.data_shards(now, interval).is_none() || follows_write() {
+        let map = self.placements.map().filter(|_| self.direct.suits(&operation.submission));
+        if map.and_then(|map| self.direct.sources(now, map, interval)).is_none() || follows_write() {
             return OpFlags::default();
         }
         self.direct.offer(key);
         OpFlags::MAY_REFER
-    }
-
-    /// The layout and the OSDs of the data shards, if a PG's shards can be read directly now.
-    fn data_shards(&self, now: Time, interval: &Interval) -> Option<(ErasureLayout, Vec<OsdId>)> {
-        let map = self.placements.map().filter(|map| map.daemons_support(Release::FOURTH))?;
-        let layout = map.pools.get(&interval.pg.pool)?.erasure()?;
-        let sources = self.direct.sources(now, interval, layout)?;
-        sources.iter().all(|osd| map.is_up(*osd)).then_some((layout, sources))
     }
 
     pub(super) fn handle_referral(&mut self, now: Time, sequence: u64, referral: OpSuccess, actions: &mut Vec<Action>) {
@@ -67,7 +67,8 @@ impl Table {
         };
         let key = (*lane, sequence);
         // The primary may have merged a repeat with the first sending. Then no other reply follows this one.
-        let Some(shards) = self.data_shards(now, interval).filter(|_| self.direct.is_offered(key)) else {
+        let map = self.placements.map().filter(|_| self.direct.is_offered(key));
+        let Some(shards) = map.and_then(|map| self.direct.sources(now, map, interval)) else {
             return self.fall_back(now, key, actions);
         };
         let operation = self.operations.get(sequence).expect("found above");

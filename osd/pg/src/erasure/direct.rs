@@ -1,4 +1,4 @@
-//! A data shard's side of a direct read (decision 0490).
+//! A data shard's or a replica's side of a direct read (decisions 0490 and 0820).
 //!
 //! The shard replies with whatever version it has. It needs no lease and no state of peering, because the client
 //! accepts only the version that the primary has named.
@@ -53,7 +53,7 @@ impl DirectServer<'_> {
         };
         check_snapshots(op)?;
         let shard = self.backend.shard(self.view.me.shard);
-        if shard.is_none_or(|(layout, position)| position >= layout.data_shards()) {
+        if shard.is_some_and(|(layout, position)| position >= layout.data_shards()) {
             return Err(Error::invalid(format!("{} is not a data shard", self.view.sharded_id())));
         }
         Ok((ObjectId::head(self.view.pg.pool, *hash, name.clone()), *extent))
@@ -73,7 +73,7 @@ impl DirectServer<'_> {
 
     fn read(&mut self, request: Box<ShardRequest>) {
         let ShardRequest { open, object, extent } = &*request;
-        let is_missing = self.meta.missing().contains(object) && !SituationBug::StaleShardRead.is_planted();
+        let is_missing = self.meta.missing().contains(object) && !is_stale_read_planted();
         if is_missing || self.view.is_removing {
             return self.reply(request.open, Err(absent()));
         }
@@ -98,6 +98,10 @@ impl DirectServer<'_> {
     fn reply(&mut self, open: OpenOp, outcome: Result<OpSuccess>) {
         self.out.reply(self.view, open, outcome.map_err(|error| OpFailure { error, step: None }));
     }
+}
+
+pub(crate) fn is_stale_read_planted() -> bool {
+    SituationBug::StaleShardRead.is_planted() || SituationBug::StaleReplicaRead.is_planted()
 }
 
 fn absent() -> Error {

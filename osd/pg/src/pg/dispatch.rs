@@ -515,18 +515,25 @@ impl Pg {
         self.recovery_handler().resend_reservation();
     }
 
+    /// Bytes to or from this OSD last moved over a slow link at `moved`, so its replies may be late.
+    #[doc(hidden)]
+    pub fn note_slow_link(&mut self, osd: OsdId, moved: Time) {
+        if self.peers.keys().chain(self.peering.queried()).any(|peer| peer.osd == osd) {
+            self.patience.note_slow_link(moved);
+        }
+    }
+
     /// Resends the messages whose replies are overdue.
     pub(super) fn retry(&mut self) {
         if !self.peering.stage().is_serving() {
-            return self.peering_handler().resend_peering();
+            if self.patience.take_peering_resend(self.out.now) {
+                self.peering_handler().resend_peering();
+            }
+            return;
         }
-
-        let before = |patience: Duration| {
-            let patience = u64::try_from(patience.as_nanos()).unwrap_or(u64::MAX);
-            Time::from_nanoseconds(self.out.now.as_nanoseconds().saturating_sub(patience))
-        };
-        let (late, very_late) = (before(self.view.config.retry), before(self.view.config.replicate_retry));
-        self.write_handler().resend_oldest_write();
+        let late = self.patience.control_overdue(self.out.now, &self.view.config);
+        let very_late = self.patience.data_overdue(self.out.now, &self.view.config);
+        self.write_handler().resend_oldest_write(very_late);
         // Recovery data may be queued at a busy disk. Resending it early would add to the load.
         self.recovery_handler().resend_copies(None, very_late);
         self.resend_loads(None, (late, very_late));

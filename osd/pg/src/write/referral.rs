@@ -1,12 +1,13 @@
-//! The primary's side of a direct read (decision 0490).
+//! The primary's side of a direct read (decisions 0490 and 0820).
 //!
 //! A referral is the result of the client's operation with a `Stat` in place of its `Read`. It runs as any read does, so
 //! it waits for the same writes, resolves the same snapshot, and leaves under the same lease.
 
-use types::{Extent, ObjectId, Release, simulation::SituationBug};
+use types::{Extent, ObjectId, Release};
 use wire::{ClientOp, OpFlags, OpSuccess, SubOp, SubOpResult, direct_read_of};
 
 use super::{ActiveRead, WriteHandler};
+use crate::erasure::is_stale_read_planted;
 
 /// A read that the primary is about to refer to the shards.
 #[derive(Debug)]
@@ -36,20 +37,25 @@ impl ActiveRead {
 }
 
 impl WriteHandler<'_> {
-    /// A referral, if the client allows one and every data shard has the object.
+    /// A referral, if the client allows one and every data shard or replica has the object.
     pub(super) fn plan_referral(&self, op: &ClientOp, source: &ObjectId) -> Option<Box<Referral>> {
         if !op.flags.contains(OpFlags::MAY_REFER) || !self.view.map.daemons_support(Release::FOURTH) {
             return None;
         }
         let (step, extent) = direct_read_of(&op.ops, op.may_fail)?;
-        let data_shards = self.backend.erasure()?.layout().data_shards();
         let has_object = |id| {
             id == self.view.me
                 || self.peers.get(&id).is_some_and(|peer| !peer.missing.contains_key(source))
-                || SituationBug::StaleShardRead.is_planted()
+                || is_stale_read_planted()
         };
-        let usable = self.view.interval.acting_peers().filter(|id| id.shard.position() < Some(data_shards));
-        if usable.filter(|id| has_object(*id)).count() < data_shards {
+        let mut acting = self.view.interval.acting_peers();
+        let is_readable = match self.backend.erasure().map(|erasure| erasure.layout().data_shards()) {
+            Some(data_shards) => {
+                acting.filter(|id| id.shard.position() < Some(data_shards) && has_object(*id)).count() >= data_shards
+            }
+            None => self.view.map.daemons_support(Release::SEVENTH) && acting.all(has_object),
+        };
+        if !is_readable {
             return None;
         }
         let mut op = op.clone();
@@ -71,14 +77,15 @@ impl WriteHandler<'_> {
 
     /// Counts a read that is about to be answered.
     pub(super) fn count_direct_read(&mut self, read: &ActiveRead) {
+        let bytes = match (&read.referral, &read.outcome) {
+            (Some(referral), Some(Ok(success))) => Some(referral.bytes(success)),
+            _ => None,
+        };
+        self.writes.counters.read_bytes += bytes.unwrap_or(0);
         let Some(erasure) = self.backend.erasure_mut() else { return };
         let counters = erasure.counters_mut();
         counters.direct_read_fallbacks += u64::from(read.open.op.flags.contains(OpFlags::FALLBACK));
-        if let (Some(referral), Some(Ok(success))) = (&read.referral, &read.outcome) {
-            let bytes = referral.bytes(success);
-            counters.direct_reads += 1;
-            counters.direct_read_bytes += bytes;
-            self.writes.counters.read_bytes += bytes;
-        }
+        counters.direct_reads += u64::from(bytes.is_some());
+        counters.direct_read_bytes += bytes.unwrap_or(0);
     }
 }

@@ -348,9 +348,8 @@ impl WriteHandler<'_> {
     }
 
     /// Resends the oldest write if its acknowledgement is overdue. The receiver reports what else it lacks.
-    pub(crate) fn resend_oldest_write(&mut self) {
-        let is_due = |sent_at: Time| self.out.now >= sent_at + self.view.config.replicate_retry;
-        let Some(oldest) = self.writes.in_flight.front().filter(|write| is_due(write.sent_at)) else { return };
+    pub(crate) fn resend_oldest_write(&mut self, sent_by: Time) {
+        let Some(oldest) = self.writes.in_flight.front().filter(|write| write.sent_at <= sent_by) else { return };
         let version = oldest.replicate.version;
         let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.committed < version);
         for osd in self.view.write_members().into_iter().filter(lacks) {

@@ -163,7 +163,7 @@ impl Osd {
             };
             return self.answer(session, Box::new(reply), actions);
         }
-        if let Some(pg) = addressed_shard(&op) {
+        if let Some(pg) = self.gate.newest().and_then(|map| addressed_shard(map, &op)) {
             return self.deliver(now, pg, PgEvent::ClientOp { session, op }, actions);
         }
         // A shard that is not the primary redirects the client.
@@ -191,7 +191,7 @@ impl Osd {
                 return Err(wrong_target(map, op.pg));
             }
         }
-        let is_here = match addressed_shard(op) {
+        let is_here = match addressed_shard(map, op) {
             Some(_) if !map.daemons_support(Release::FOURTH) => {
                 return Err(Error::invalid("direct reads of shards need require_osd_release 4"));
             }
@@ -205,7 +205,7 @@ impl Osd {
     fn check_rights(&mut self, session: SessionId, op: &mut ClientOp) -> Result<(), Error> {
         let Some(map) = self.gate.newest() else { return Ok(()) };
         let Some(Session { peer, rights, .. }) = self.sessions.get_mut(&session) else { return Ok(()) };
-        if peer.release < Release::THIRD {
+        if peer.release < Release::SEVENTH {
             check_old_client(map, peer, op.pg)?;
         }
         let Some(rights) = rights else { return Ok(()) };
@@ -307,18 +307,27 @@ impl Osd {
     }
 }
 
-/// The shard that a direct read is for.
-fn addressed_shard(op: &ClientOp) -> Option<ShardedPgId> {
-    op.flags.shard().map(|position| ShardedPgId { pg: op.pg, shard: ShardId::at(position) })
+/// The shard that a direct read is for. Each replica of a replicated pool has position 0.
+fn addressed_shard(map: &PublishedMap, op: &ClientOp) -> Option<ShardedPgId> {
+    let position = op.flags.shard()?;
+    let is_replica = position == 0 && map.pools.get(&op.pg.pool)?.erasure().is_none();
+    Some(ShardedPgId { pg: op.pg, shard: if is_replica { ShardId::WHOLE } else { ShardId::at(position) } })
 }
 
-/// Refuses a client of release 1 or 2 on an erasure-coded pool. Such a client does not always compute the same primary
-/// and the same intervals as the OSDs, so its requests could wait forever.
+/// Refuses a client that does not always compute the same primary and the same intervals for a pool as the OSDs. Its
+/// requests could wait forever.
 #[cold]
 fn check_old_client(map: &PublishedMap, peer: &Peer, pg: PgId) -> Result<(), Error> {
-    let Some(pool) = map.pools.get(&pg.pool).filter(|pool| pool.erasure().is_some()) else { return Ok(()) };
+    let Some(pool) = map.pools.get(&pg.pool) else { return Ok(()) };
+    let (cause, needed) = if map.uses_ceph_msr(pool) {
+        ("has a multi-step retry rule of version 2", Release::SEVENTH)
+    } else if pool.erasure().is_some() && peer.release < Release::THIRD {
+        ("is erasure-coded", Release::THIRD)
+    } else {
+        return Ok(());
+    };
     Err(Error::denied(format!(
-        "pool '{}' is erasure-coded and needs a client of release 3 or later, but {} runs release {}; upgrade it",
+        "pool '{}' {cause} and needs a client of release {needed} or later, but {} runs release {}; upgrade it",
         pool.name, peer.entity, peer.release
     )))
 }

@@ -135,6 +135,7 @@ impl Osd {
         self.boot.note_pong(from, sent);
         if !pong.network_stack.is_same_as(self.config.network_stack) {
             self.heartbeats.note_round_trip(now, from, sent);
+            self.heartbeats.note_distance(now, from, sent, self.device_time.groups().next().is_some());
         }
         // An OSD that answers but does nothing is missing all the same (docs/internals/invariants.md#heartbeats).
         let is_hung = pong.progress_age > self.config.grace;

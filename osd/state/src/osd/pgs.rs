@@ -50,7 +50,7 @@ impl Osd {
                     let is_leaving =
                         !self.draining.is_empty() && self.pgs.get(pg).is_some_and(|pg| self.is_leaving_slow_osd(pg));
                     if reply.outcome.is_ok() && !is_leaving {
-                        self.device_time.note_client(now, now.since(open.since));
+                        self.device_time.note_client(now, self.latency_beyond_distance(now, pg, &open));
                     }
                     self.answered.note(now, &open);
                     self.answer(session, reply, actions);

@@ -163,3 +163,65 @@ fn only_large_plain_reads_of_erasure_coded_pools_behind_the_gate_are_offered() {
         assert_eq!(sent[0].2 == OpFlags::MAY_REFER, is_offered, "{submission:?}");
     }
 }
+
+/// Three replicas at gate 7. osd.0 is the primary, and is alone in its room.
+fn two_rooms() -> ClusterMap {
+    let mut map = map_of(2, |_| vec![0, 1, 2]);
+    map.require_osd_release = types::Release::SEVENTH.0;
+    for (osd, room, address) in [(0, "east", "10.0.1.1"), (1, "west", "10.0.2.1"), (2, "west", "10.0.2.2")] {
+        place_osd(&mut map, osd, room, address);
+    }
+    place_osd(&mut map, 3, "west", "10.0.3.1");
+    map
+}
+
+fn place_osd(map: &mut ClusterMap, osd: u32, room: &str, address: &str) {
+    let state = OsdState { address: Some(format!("{address}:7000").parse().unwrap()), ..osd_state(osd, 1) };
+    let location = [("root", "default"), ("room", room), ("host", &state.host)];
+    Arc::make_mut(&mut map.crush).add_osd(osd.cast_signed(), 0, &location).unwrap();
+    map.osds.insert(OsdId(osd), state);
+}
+
+/// The OSD that a client with this address asks for the data.
+fn source_of(map: ClusterMap, address: &str) -> u32 {
+    let mut bench = bench_with(map);
+    bench.table.set_own_address(address.parse().unwrap());
+    if flags(bench.submit(read_of(1, WHOLE))) == [(0, 1, OpFlags::default())] {
+        return 0;
+    }
+    let [(osd, op)] = &sent(bench.answer(0, 1, 2, Ok(referral())))[..] else { panic!("one replica is read") };
+    assert_eq!(op.ops, [SubOp::Read(Extent { offset: 0, length: SIZE as u64 })]);
+    let mut reply = referral();
+    reply.results.push(SubOpResult::Data(content().into()));
+    assert_eq!(bench.answer(*osd, op.request.sequence, 2, Ok(reply)), []);
+    let (_, read) = bench.table.next_direct_read().unwrap();
+    assert_eq!(read.finish(|_| panic!("one part needs no copy")).results, [SubOpResult::Data(content().into())]);
+    *osd
+}
+
+#[test]
+fn a_large_read_uses_the_nearest_replica() {
+    assert_eq!(source_of(two_rooms(), "10.0.2.2"), 2, "the client's own host");
+    assert_eq!(source_of(two_rooms(), "10.0.3.1"), 1, "the room of the client's host");
+    assert_eq!(source_of(two_rooms(), "10.0.2.9"), 1, "the subnet of a client without an OSD");
+    assert_eq!(source_of(two_rooms(), "10.0.1.1"), 0, "the primary is the nearest");
+    assert_eq!(source_of(two_rooms(), "192.0.2.1"), 0, "all are equally far");
+}
+
+#[test]
+fn replicas_are_not_read_below_gate_7() {
+    let mut map = two_rooms();
+    map.require_osd_release = types::Release::SIXTH.0;
+    assert_eq!(source_of(map, "10.0.2.2"), 0);
+}
+
+#[test]
+fn a_replica_with_another_version_sends_the_read_back_to_the_primary() {
+    let mut bench = bench_with(two_rooms());
+    bench.table.set_own_address("10.0.2.2".parse().unwrap());
+    bench.submit(read_of(1, WHOLE));
+    let [(osd, op)] = &sent(bench.answer(0, 1, 2, Ok(referral())))[..] else { panic!("one replica is read") };
+    let mut stale = OpSuccess { version: LogVersion::new(Epoch(2), 8), ..referral() };
+    stale.results.push(SubOpResult::Data(content().into()));
+    assert_eq!(flags(bench.answer(*osd, op.request.sequence, 2, Ok(stale))), [(0, 1, OpFlags::FALLBACK)]);
+}
