@@ -126,6 +126,16 @@ class Host:
     def __str__(self) -> str:
         return self.name
 
+    def received_bytes(self) -> int:
+        return self._router_counter("tx")
+
+    def sent_bytes(self) -> int:
+        return self._router_counter("rx")
+
+    def _router_counter(self, direction: str) -> int:
+        (link,) = json.loads(subprocess.check_output(["ip", "-json", "-stats", "link", "show", "dev", self.name]))
+        return int(link["stats64"][direction]["bytes"])
+
     def shift_clock(self, seconds: int) -> None:
         self._set_fault(0, struct.pack("q", seconds))
 
@@ -172,6 +182,16 @@ class Network:
         yield
         for rule in rules:
             system("ip", "rule", "del", *rule)
+
+    @contextlib.contextmanager
+    def limited(self, hosts: list[Host], rate: str) -> Iterator[None]:
+        """Gives both directions of each host's link this rate, and a queue of 50 ms."""
+        ends = [end for host in hosts for end in ((host.prefix, "eth0"), ([], host.name))]
+        for prefix, device in ends:
+            system(*prefix, *f"tc qdisc add dev {device} root tbf rate {rate} burst 32k latency 50ms".split())
+        yield
+        for prefix, device in ends:
+            system(*prefix, "tc", "qdisc", "del", "dev", device, "root")
 
     @contextlib.contextmanager
     def dropping(self, host: Host, packets: str, peers: list[Host]) -> Iterator[None]:

@@ -73,6 +73,9 @@ impl Clients {
             let settings = Settings { checks: Checks::On, ..Settings::default() };
             let mut table = Table::new(ClientId(u64::from(number) + 1), settings);
             table.set_direct_reads(scenario.direct_read_bytes_min);
+            if scenario.profile.direct_reads == DirectReads::Near {
+                table.set_own_address(crate::osds::address_of(OsdId(number)).ip());
+            }
             table
         };
         let clients = (0..scenario.clients).map(|number| Client {
@@ -394,6 +397,11 @@ impl Clients {
         let client = &mut self.clients[number as usize];
         let mut actions = Vec::new();
         let clock = stage.clock_of(Node::Client(number));
+        if matches!(event, Event::Tick) {
+            for (osd, moved) in stage.full_links.seen_by(stage.now(), Node::Client(number)) {
+                client.table.note_slow_link(osd, clock.local(moved));
+            }
+        }
         client.table.handle(clock.local(stage.now()), event, &mut actions);
         while let Some((handle, read)) = client.table.next_direct_read() {
             let mut success = read.finish(|chunks| chunks.concat().into());

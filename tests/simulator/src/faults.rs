@@ -95,7 +95,8 @@ impl World {
             | Fault::SmallMtu
             | Fault::LossyLinks
             | Fault::AllDisksSlow
-            | Fault::BusyCpus => {
+            | Fault::BusyCpus
+            | Fault::FullLinks => {
                 let osd = self.some_osd();
                 // No further fault is planned.
                 return self.make_gray_failure(fault, osd);

@@ -163,6 +163,7 @@ impl World {
                 self.osds.ids().into_iter().for_each(|osd| self.osds.slow_down(&mut self.stage, osd, FAULT_LASTS));
             }
             Fault::BusyCpus => self.deny_cpus(),
+            Fault::FullLinks => self.fill_links(FAULT_LASTS),
             _ => self.shrink_mtu(osd, FAULT_LASTS),
         }
         let until = self.stage.now() + FAULT_LASTS;
@@ -172,6 +173,7 @@ impl World {
 
     /// An OSD whose device hangs is down in time, no OSD flaps, and overload changes no OSD's state.
     pub(crate) fn check_gray_failure(&mut self) -> Result<(), String> {
+        self.stage.full_links.check()?;
         let now = self.stage.now();
         let Some(gray) = self.gray.as_mut().filter(|gray| now < gray.until) else { return Ok(()) };
         let map = self.monitors.newest_map().ok_or("the monitors have no map")?;

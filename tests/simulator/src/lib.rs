@@ -33,6 +33,7 @@ pub mod directed;
 mod faults;
 mod fencing;
 mod figures;
+mod full_links;
 mod gray;
 mod limits;
 mod monitors;

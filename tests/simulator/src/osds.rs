@@ -673,8 +673,9 @@ fn epoch_of(machine: &Osd) -> Epoch {
     machine.map().map_or(Epoch::ZERO, |map| map.epoch())
 }
 
-fn address_of(osd: OsdId) -> SocketAddr {
-    SocketAddr::from(([127, 0, 0, 1], 6800 + u16::try_from(osd.0).expect("few OSDs")))
+pub(crate) fn address_of(osd: OsdId) -> SocketAddr {
+    let number = u16::try_from(osd.0).expect("few OSDs");
+    SocketAddr::from((std::net::Ipv4Addr::from_bits(0x7f00_0001 + osd.0), 6800 + number))
 }
 
 fn nonce_of(osd: OsdId, life: u64) -> BootNonce {

@@ -183,6 +183,12 @@ impl Bug {
             Self::Situation(
                 SituationBug::HungOsdBoots | SituationBug::HungReadIgnored | SituationBug::HeartbeatsNotPadded,
             ) => "gray",
+            Self::Situation(
+                SituationBug::SlowLinkCountsAsSilence
+                | SituationBug::RepeatedInTransit
+                | SituationBug::WriteResentInTransit,
+            ) => "full-links",
+            Self::Situation(SituationBug::StaleReplicaRead) => "near-reads",
             Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
             Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
             Self::Situation(SituationBug::StaleShardRead | SituationBug::ChangedShardRead) => "direct-reads",

@@ -61,11 +61,13 @@ pub enum Fault {
     RollBackDisk,
     /// Blocks of objects that are never overwritten rot, also during failures and recovery.
     RotArchives,
+    /// All links of the data plane have a low rate and a delay for a minute. No payload may be sent twice.
+    FullLinks,
 }
 
 impl Fault {
     /// All kinds.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::KillOsd,
         Self::KillFilled,
         Self::KillMonitor,
@@ -94,11 +96,12 @@ impl Fault {
         Self::Outage,
         Self::RollBackDisk,
         Self::RotArchives,
+        Self::FullLinks,
     ];
 
     /// Whether the cluster only becomes slow, so that no OSD may go down or out, or lose its primary affinity.
     pub fn must_be_endured(self) -> bool {
-        matches!(self, Self::LossyLinks | Self::AllDisksSlow | Self::BusyCpus)
+        matches!(self, Self::LossyLinks | Self::AllDisksSlow | Self::BusyCpus | Self::FullLinks)
     }
 }
 
@@ -122,7 +125,7 @@ pub enum Clocks {
     Skewed,
 }
 
-/// How often clients of an erasure-coded pool read data shards directly.
+/// How often clients read data shards or replicas directly.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DirectReads {
     /// Never.
@@ -131,6 +134,8 @@ pub enum DirectReads {
     Usual,
     /// The pool is always erasure-coded, and busy clients mostly read and overwrite data.
     Many,
+    /// As [`Self::Many`], but the pool is always replicated, and each client runs on the host of an OSD.
+    Near,
     /// As [`Self::Usual`], with the planted bug of `stale_reads.rs`.
     Stale,
 }
@@ -154,7 +159,7 @@ pub struct Profile {
     pub faults_for_s: (u64, u64),
     /// Whether replicated objects span many blocks, most of them holes. Erasure-coded objects always do.
     pub is_thin: bool,
-    /// How often clients of an erasure-coded pool read data shards directly.
+    /// How often clients read data shards or replicas directly.
     pub direct_reads: DirectReads,
     /// Whether OSDs compute the placement of each map in a job, as in a large cluster.
     pub has_placement_jobs: bool,
@@ -318,8 +323,22 @@ const DIRECT_READS: Profile = Profile {
     )
 };
 
+/// Reads from the nearest replica meet peering, recovery, backfill and deletions.
+const NEAR_READS: Profile = Profile {
+    name: "near-reads",
+    direct_reads: DirectReads::Near,
+    faults: &[
+        (Fault::KillOsd, 4),
+        (Fault::SlowDisk, 4),
+        (Fault::Partition, 2),
+        (Fault::WipeDisk, 1),
+        (Fault::Operator, 2),
+    ],
+    ..DIRECT_READS
+};
+
 /// The profiles of `ageing.rs`, `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
-const SITUATIONS: [Profile; 10] = [
+const SITUATIONS: [Profile; 11] = [
     profile("outages", Links::Flaky, &[(Fault::Outage, 4), (Fault::KillOsd, 2), (Fault::Resize, 1)], 6_000),
     profile("older-disks", Links::Healthy, &[(Fault::RollBackDisk, 1)], 2_000),
     Profile {
@@ -357,6 +376,11 @@ const SITUATIONS: [Profile; 10] = [
     Profile {
         is_thin: true,
         ..profile("small-devices", Links::Healthy, &[(Fault::SmallDevice, 4), (Fault::KillOsd, 1)], 6_000)
+    },
+    Profile {
+        is_thin: true,
+        faults_for_s: (65, 70),
+        ..profile("full-links", Links::Healthy, &[(Fault::FullLinks, 1)], 1_000)
     },
     Profile { faults_for_s: (90, 100), ..profile("two-rooms", Links::Healthy, &[(Fault::TwoRooms, 1)], 2_000) },
     profile("clock-steps", Links::Healthy, &[(Fault::ClockStep, 4), (Fault::KillMonitor, 1), (Fault::Fence, 1)], 3_000),
@@ -412,7 +436,10 @@ impl Profile {
 
     /// The default profiles, and those that run only on request.
     pub fn all() -> impl Iterator<Item = &'static Self> {
-        PROFILES.iter().chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN, &DIRECT_READS]).chain(&SITUATIONS)
+        PROFILES
+            .iter()
+            .chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN, &DIRECT_READS, &NEAR_READS])
+            .chain(&SITUATIONS)
     }
 
     /// The profile that a seed gets when nobody asks for one.

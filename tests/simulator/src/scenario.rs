@@ -170,7 +170,9 @@ impl Scenario {
         if profile.is_thin {
             scenario.recovery_chunk_bytes = pick(&mut random, &[10_000, 16_384, 1 << 20]);
         }
-        if is_erasure_seed(seed) || profile.direct_reads == DirectReads::Many {
+        if is_erasure_seed(seed) && profile.direct_reads != DirectReads::Near
+            || profile.direct_reads == DirectReads::Many
+        {
             scenario.use_erasure_code(&mut random);
         }
         if profile.links == Links::Datagrams || profile.links == Links::Flaky && random.chance(1, 5) {
@@ -187,7 +189,9 @@ impl Scenario {
             DirectReads::Usual | DirectReads::Stale => {
                 scenario.direct_read_bytes_min = random.chance(4, 5).then(|| pick(&mut random, &[1, 1, 1, 5_000]));
             }
-            DirectReads::Many => (scenario.direct_read_bytes_min, scenario.operations) = (Some(1), 250),
+            DirectReads::Many | DirectReads::Near => {
+                (scenario.direct_read_bytes_min, scenario.operations) = (Some(1), 250)
+            }
         }
         scenario.shrink_limits(&mut random);
         scenario

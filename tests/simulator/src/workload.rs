@@ -142,7 +142,7 @@ pub(crate) struct Workload {
 impl Workload {
     pub fn new(scenario: &Scenario) -> Self {
         let clients = scenario.clients;
-        let reads_data = scenario.profile.direct_reads == crate::DirectReads::Many;
+        let reads_data = matches!(scenario.profile.direct_reads, crate::DirectReads::Many | crate::DirectReads::Near);
         let data_weight = if reads_data { 10 } else { 1 };
         let mut kinds: Vec<(u64, Box<dyn Kind>)> = vec![
             (5 * data_weight, Box::new(registers::Registers::new())),

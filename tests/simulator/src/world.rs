@@ -16,6 +16,7 @@ use crate::{
     faults::Faults,
     fencing::{FIRST_WRITER, Fencing},
     figures,
+    full_links::FullLinks,
     gray::{GrayFailure, SmallMtu},
     monitors::{ConsensusStep, Monitors},
     operator::Operator,
@@ -173,6 +174,7 @@ pub(crate) struct Stage {
     /// Whether power fails after the next acknowledged write.
     pub is_trapped: bool,
     pub mtu: SmallMtu,
+    pub full_links: FullLinks,
     pub crossings: BTreeMap<Crossing, u64>,
     clocks: BTreeMap<Node, HostClock>,
     mons: usize,
@@ -201,7 +203,11 @@ impl Stage {
     }
 
     pub fn send(&mut self, from: Node, to: Node, letter: Letter) {
-        let packets = self.network.send(self.queue.now(), &from, &to, letter);
+        let leaves = match &letter {
+            Letter::Data { message, .. } => self.full_links.queue(self.queue.now(), from, to, message),
+            _ => self.queue.now(),
+        };
+        let packets = self.network.send(leaves, &from, &to, letter);
         self.put_on_the_way(packets);
     }
 
@@ -285,6 +291,7 @@ impl World {
             recorder,
             is_trapped: false,
             mtu: SmallMtu::default(),
+            full_links: FullLinks::default(),
             crossings: BTreeMap::new(),
             clocks,
             mons,

@@ -37,6 +37,16 @@ fn direct_reads_and_their_fallbacks_are_linearizable() {
 }
 
 #[test]
+fn reads_from_the_nearest_replica_are_linearizable() {
+    let profile = Profile::named("near-reads").expect("there is such a profile");
+    let mut sum = Report::default();
+    for_each_seed(0..count(8, 300), |seed| {
+        sum.add(&run(seed, profile).unwrap_or_else(|failure| panic!("{failure}")));
+    });
+    assert!(sum.direct_reads > 0 && sum.direct_read_fallbacks > 0, "{sum:?}");
+}
+
+#[test]
 fn a_planted_stale_direct_read_is_found() {
     let sound = Profile::named("quiet").expect("there is such a profile");
     let planted = Profile { direct_reads: DirectReads::Stale, ..*sound };
@@ -114,6 +124,12 @@ fn hung_devices_and_a_wrong_mtu_lose_nothing_and_make_no_osd_flap() {
 #[test]
 fn slow_disks_busy_cpus_and_lossy_links_under_load_cause_no_false_alarm() {
     let profile = Profile::named("overload").expect("there is such a profile");
+    for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, profile));
+}
+
+#[test]
+fn full_links_take_no_osd_down_and_carry_no_payload_twice() {
+    let profile = Profile::named("full-links").expect("there is such a profile");
     for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, profile));
 }
 

@@ -15,6 +15,7 @@ from . import (
     gray,
     guards,
     identity,
+    links,
     network,
     outage,
     revert,
@@ -47,6 +48,9 @@ GRAY_ROWS: dict[str, Callable[[World], None]] = {
 LONG_ONLY: dict[str, Callable[[World], None]] = {
     "frozen-server": clients.frozen_server,
     "cut-host": outage.cut_host,
+    "full-links": links.full_links,
+    "near-reads": links.near_reads,
+    "changed-address": links.changed_address,
     "clone-host": identity.clone_host,
     "assured-host": identity.assured_host,
     "older-host": identity.older_host,

@@ -33,6 +33,11 @@ impl OsdNode {
             }
             let Some(event) = ready.pop_front() else { break };
             let (before, paced) = (epoch_of(&machine), machine.paced_operations());
+            if matches!(event, Event::Tick) {
+                for (osd, moved) in stage.full_links.seen_by(stage.now(), Node::Osd(self.id)) {
+                    machine.note_slow_link(osd, clock.local(moved));
+                }
+            }
             machine.handle(now, event, &mut actions);
             machine.assert_invariants();
             if machine.paced_operations() > paced {
