@@ -65,7 +65,7 @@ impl RunningProcess {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             // The record of a running process is in the page cache, or its daemon refuses a second process itself.
-            Err(error) if is_bad_sector(&error) && has_readable_directory(run_path) => return Ok(None),
+            Err(error) if platform::is_bad_sector(&error) && has_readable_directory(run_path) => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("read {}", run_path.display())),
         };
         let mut words = text.trim_end_matches('\n').splitn(4, ' ');
@@ -94,7 +94,7 @@ impl RunningProcess {
         };
         // The kernel cannot change a part of an unreadable block.
         let written = match write() {
-            Err(error) if is_bad_sector(&error) => fs::remove_file(run_path).and_then(|()| write()),
+            Err(error) if platform::is_bad_sector(&error) => fs::remove_file(run_path).and_then(|()| write()),
             written => written,
         };
         written.map(|()| true).with_context(|| format!("write {}", run_path.display()))
@@ -206,10 +206,6 @@ fn identify_parent(run_path: &Path) -> std::io::Result<(String, String)> {
 fn spare_path(run_path: &Path) -> PathBuf {
     let name = run_path.file_name().unwrap_or_default().to_string_lossy();
     run_path.parent().unwrap_or(run_path).with_file_name(format!("{SPARE_PREFIX}{name}"))
-}
-
-fn is_bad_sector(error: &std::io::Error) -> bool {
-    error.raw_os_error() == Some(Errno::EIO as i32)
 }
 
 /// False on a disk that has failed as a whole.
@@ -327,7 +323,7 @@ fn set_aside_if_unreadable(log_path: &Path) -> std::io::Result<()> {
         log.seek(SeekFrom::End(-1)).and_then(|_| log.read(&mut [0]))
     };
     match read_end() {
-        Err(error) if is_bad_sector(&error) => fs::rename(log_path, log_path.with_added_extension("damaged")),
+        Err(error) if platform::is_bad_sector(&error) => fs::rename(log_path, log_path.with_added_extension("damaged")),
         _ => Ok(()),
     }
 }

@@ -72,7 +72,7 @@ fn open_read_only(path: &Path, recovery: DBRecoveryMode) -> Result<DB> {
     check_logs(path)?;
     // RocksDB fails on a bad sector in this file, and restores a missing one from the MANIFEST.
     let identity = path.join("IDENTITY");
-    if fs::read(&identity).is_err_and(|error| error.raw_os_error() == Some(nix::libc::EIO)) {
+    if fs::read(&identity).is_err_and(|error| platform::is_bad_sector(&error)) {
         tracing::warn!(path = %identity.display(), "removing an unreadable file; check its disk");
         fs::remove_file(&identity)
             .map_err(|error| Error::damaged(format!("remove {}: {error}", identity.display())))?;

@@ -55,7 +55,7 @@ impl SyncMark {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(None),
             // A bad sector. Zeros are no valid mark.
-            Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => halves = [[0; 8]; 2],
+            Err(error) if platform::is_bad_sector(&error) => halves = [[0; 8]; 2],
             Err(error) => return Err(failed("read", &self.path, &error)),
         }
         let [sequence, complement] = halves.map(u64::from_le_bytes);

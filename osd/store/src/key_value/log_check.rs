@@ -5,9 +5,8 @@
 
 use std::{fs, io, path::Path};
 
+use platform::is_bad_sector;
 use types::{Error, Result};
-
-use super::pages::is_unreadable;
 
 /// Records never cross the boundary of a block.
 const BLOCK_BYTES: usize = 32 << 10;
@@ -29,7 +28,7 @@ pub(super) fn check_logs(directory: &Path) -> Result<()> {
     let Ok(manifest) = fs::read_to_string(directory.join("CURRENT")) else { return Ok(()) };
     let unreadable = |error: io::Error| {
         let message = format!("cannot read {}: {error}", directory.display());
-        if is_unreadable(&error) { Error::damaged(message) } else { Error::closed(message) }
+        if is_bad_sector(&error) { Error::damaged(message) } else { Error::closed(message) }
     };
     for entry in fs::read_dir(directory).map_err(unreadable)? {
         let path = entry.map_err(unreadable)?.path();

@@ -11,10 +11,8 @@ use std::{
     path::Path,
 };
 
-use nix::{
-    errno::Errno,
-    fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise},
-};
+use nix::fcntl::{OFlag, PosixFadviseAdvice, posix_fadvise};
+use platform::is_bad_sector;
 
 use crate::device::AlignedBuffer;
 
@@ -26,12 +24,6 @@ pub(super) struct PageReader<'a> {
     file: File,
     /// Set at the first I/O error. `None` inside if the file system refuses `O_DIRECT`.
     direct: OnceCell<Option<File>>,
-}
-
-/// Whether the disk has failed a read. ZFS and btrfs report a wrong checksum in this way too.
-pub(super) fn is_unreadable(error: &io::Error) -> bool {
-    let errno = error.raw_os_error().map(Errno::from_raw);
-    matches!(errno, Some(Errno::EIO | Errno::ENODATA | Errno::EILSEQ | Errno::EBADE | Errno::EBADMSG))
 }
 
 /// Makes later reads come from the disk. A folio that has failed once would otherwise fail as a whole again.
@@ -48,7 +40,7 @@ impl<'a> PageReader<'a> {
     pub fn read(&self, page: &mut [u8], offset: u64) -> io::Result<()> {
         if self.direct.get().is_none() {
             match self.file.read_exact_at(page, offset) {
-                Err(error) if is_unreadable(&error) => {
+                Err(error) if is_bad_sector(&error) => {
                     drop_cache(&self.file)?;
                     posix_fadvise(&self.file, 0, 0, PosixFadviseAdvice::POSIX_FADV_RANDOM)?;
                 }
@@ -62,7 +54,7 @@ impl<'a> PageReader<'a> {
                 page.copy_from_slice(&buffer[..page.len()]);
                 Ok(())
             }
-            Some(Err(error)) if is_unreadable(&error) => Err(error),
+            Some(Err(error)) if is_bad_sector(&error) => Err(error),
             _ => self.file.read_exact_at(page, offset),
         }
     }
@@ -73,7 +65,7 @@ impl<'a> PageReader<'a> {
         let (mut content, mut unreadable) = (vec![0; length], Vec::new());
         for (offset, page) in (0..).step_by(PAGE_BYTES).zip(content.chunks_mut(PAGE_BYTES)) {
             match self.read(page, offset as u64) {
-                Err(error) if is_unreadable(&error) => {
+                Err(error) if is_bad_sector(&error) => {
                     page.fill(0);
                     unreadable.push(offset);
                 }

@@ -380,8 +380,7 @@ fn failed(doing: &str, error: &rocksdb::Error) -> Error {
     let message = format!("{doing} in the store's database: {error}");
     // RocksDB's C API has no errno. A bad sector or a missing table is damage, unlike a shortage of some resource.
     let text = error.to_string();
-    let is_unreadable =
-        text.contains(".sst") && ["Input/output error", "No such file"].iter().any(|cause| text.contains(cause));
+    let is_unreadable = text.contains(".sst") && (platform::names_bad_sector(&text) || text.contains("No such file"));
     if error.kind() == rocksdb::ErrorKind::Corruption || is_unreadable {
         Error::damaged(message)
     } else {

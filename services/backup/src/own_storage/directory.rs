@@ -55,7 +55,7 @@ fn examine(location: &Path, cluster: &str) -> io::Result<Surroundings> {
     let path = location.canonicalize()?;
     let directory = path.ancestors().find(|directory| is_data_directory(directory, cluster));
     let mut place = directory.map(|directory| format!("in the data directory {}", directory.display()));
-    let table = String::from_utf8_lossy(&fs::read("/proc/self/mountinfo").unwrap_or_default()).into_owned();
+    let table = platform::mount_table::read().unwrap_or_default();
     let mut file_systems = Vec::new();
     for disk in probe(&path)?.disks {
         match disk {

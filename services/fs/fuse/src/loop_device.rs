@@ -48,14 +48,10 @@ impl LoopDevice {
     pub fn is_mounted(source: &str, directory: &Path) -> bool {
         let device = |path: &Path| fs::metadata(path).ok().map(|metadata| metadata.dev());
         let own = device(directory).filter(|&own| Some(own) != directory.parent().and_then(device));
-        let backing = own.and_then(|own| Self::source_of(&format!("{}:{}", libc::major(own), libc::minor(own))));
+        let backing = own.and_then(|own| {
+            platform::mount_table::source_on_loop_device(&format!("{}:{}", libc::major(own), libc::minor(own)))
+        });
         backing.is_some_and(|backing| format!("ika:{backing}") == backing_name(source))
-    }
-
-    /// The source of the mount on the device `MAJOR:MINOR`, if that is such a device.
-    pub fn source_of(device: &str) -> Option<String> {
-        let backing = fs::read_to_string(format!("/sys/dev/block/{device}/loop/backing_file")).ok()?;
-        Some(backing.trim_end().strip_prefix("/memfd:ika:")?.strip_suffix(" (deleted)")?.to_owned())
     }
 
     /// Needs root and Linux 5.8.

@@ -116,7 +116,7 @@ impl Mount {
 
     /// The source of a mount that the mount table lists with a loop device. `device` is its `MAJOR:MINOR`.
     pub fn source_on_loop_device(device: &str) -> Option<String> {
-        LoopDevice::source_of(device)
+        platform::mount_table::source_on_loop_device(device)
     }
 
     /// Whether a file system that defers metadata is mounted from `source` on the canonical path `directory`. The mount
