@@ -6,6 +6,7 @@
 //! 1. Parity covers only durable bytes of a live file. RocksDB never changes such bytes or reuses the file's name.
 //! 2. A repair writes only the original bytes, so it is safe beside readers and may be interrupted.
 //! 3. The MANIFEST is replaced only while the database is closed, because RocksDB appends to the file that it has opened.
+//! 4. A MANIFEST that is cut at an unreadable page stays whole under another name, until RocksDB has begun a new one.
 //!
 //! A crash leaves files without parity and parity without files. The next opening and update correct both.
 
@@ -18,18 +19,19 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use platform::durable::Replacement;
+use platform::{durable::Replacement, is_bad_sector};
 use types::{Error, ErrorKind, Result};
 
 use super::{
     MetadataDamage,
-    pages::{PAGE_BYTES, PageReader, drop_cache, is_unreadable, overwrite},
+    pages::{PAGE_BYTES, PageReader, drop_cache, overwrite},
     parity::{Comparison, Parity},
 };
 
 const PARITY_SUFFIX: &str = ".parity";
 const TABLE_SUFFIX: &str = ".sst";
 const MANIFEST_PREFIX: &str = "MANIFEST-";
+const UNCUT_PREFIX: &str = "uncut-";
 const TEMPORARY_NAME: &str = "parity.new";
 /// Stands for the file name in an error that has none.
 const UNNAMED: &str = "an unnamed file";
@@ -83,7 +85,7 @@ fn ignore_missing(outcome: io::Result<()>) -> io::Result<()> {
 }
 
 fn has_bad_sector(small_file: &Path) -> bool {
-    fs::read(small_file).is_err_and(|error| is_unreadable(&error))
+    fs::read(small_file).is_err_and(|error| is_bad_sector(&error))
 }
 
 fn read_around_damage(path: &Path) -> io::Result<(Vec<u8>, Vec<usize>)> {
@@ -200,10 +202,11 @@ impl Protection {
         self.files().scrub_next(after)
     }
 
-    /// Removes the parity of every file except the MANIFEST and these tables.
+    /// Follows a writable opening. Removes an uncut MANIFEST, and the parity of every file except the new MANIFEST and
+    /// these tables.
     pub fn retain(&self, tables: &[String]) -> Result<()> {
         let mut files = self.files();
-        files.retain(tables).map_err(|error| files.failed(&error))
+        files.remove_uncut().and_then(|()| files.retain(tables)).map_err(|error| files.failed(&error))
     }
 
     /// Whether each of these tables has parity or is known to be damaged.
@@ -253,8 +256,29 @@ impl Files {
         (self.protected.contains(name) || self.directory.join(name).exists()).then(|| name.to_owned())
     }
 
+    /// Puts back the whole MANIFEST that an earlier repair has cut, because its I/O error may have been temporary.
+    fn undo_cut(&self) -> io::Result<()> {
+        let current = fs::read_to_string(self.directory.join("CURRENT")).unwrap_or_default();
+        let name = current.trim_end();
+        if !name.starts_with(MANIFEST_PREFIX) {
+            return Ok(());
+        }
+        ignore_missing(fs::rename(self.directory.join(format!("{UNCUT_PREFIX}{name}")), self.directory.join(name)))
+    }
+
+    fn remove_uncut(&self) -> io::Result<()> {
+        for entry in fs::read_dir(&self.directory)? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with(UNCUT_PREFIX) {
+                fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Finds the parity files, and repairs `IDENTITY`, `CURRENT` and the MANIFEST.
     fn discover(&mut self) -> io::Result<Condition> {
+        self.undo_cut()?;
         // RocksDB fails on an unreadable one, and restores a missing one from the MANIFEST.
         let identity = self.directory.join("IDENTITY");
         if has_bad_sector(&identity) {
@@ -382,16 +406,33 @@ impl Files {
                 }
             }
         }
-        let (mut content, unreadable) = match read_around_damage(&path) {
+        let read = match read_around_damage(&path) {
             Err(error) if error.kind() == NotFound => Default::default(),
             read => read?,
         };
+        self.replace(name, growth, length, rebuilt, read)
+    }
+
+    /// Writes a new file from the old one's content and the rebuilt pages. The parity covers `length` bytes.
+    fn replace(
+        &self,
+        name: &str,
+        growth: Growth,
+        length: usize,
+        rebuilt: &[(u64, Vec<u8>)],
+        (mut content, unreadable): (Vec<u8>, Vec<usize>),
+    ) -> io::Result<()> {
+        let path = self.directory.join(name);
         // The records behind the parity end at the first unreadable one. The opening checks whether it needs the rest.
         let is_rebuilt = |offset: usize| rebuilt.iter().any(|(at, _)| *at == offset as u64);
         if unreadable.iter().any(|offset| *offset < length && !is_rebuilt(*offset)) {
             return Err(io::Error::other("further pages have become unreadable during the repair"));
         }
         let readable_end = unreadable.into_iter().find(|offset| offset + PAGE_BYTES > length).unwrap_or(content.len());
+        if growth != Growth::Never && readable_end.max(length) < content.len() {
+            fs::rename(&path, self.directory.join(format!("{UNCUT_PREFIX}{name}")))?;
+            File::open(&self.directory)?.sync_all()?;
+        }
         content.resize(if growth == Growth::Never { length } else { readable_end.max(length) }, 0);
         for (offset, page) in rebuilt {
             content[usize::try_from(*offset).map_err(io::Error::other)?..][..page.len()].copy_from_slice(page);
@@ -457,4 +498,28 @@ impl Files {
         }
         Ok(length)
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_temporary_io_error_does_not_cost_the_end_of_the_manifest() {
+    let (directory, name) = (tempfile::tempdir().unwrap(), "MANIFEST-000005");
+    let (path, whole) = (directory.path().join(name), Vec::from_iter((0..=250).cycle().take(3 * PAGE_BYTES)));
+    fs::write(directory.path().join("CURRENT"), format!("{name}\n")).unwrap();
+    fs::write(&path, &whole[..PAGE_BYTES]).unwrap();
+    let protection = Protection::open(directory.path()).unwrap();
+    protection.update(&[], 0).unwrap();
+    fs::write(&path, &whole).unwrap();
+    let cut = || {
+        protection.files().replace(name, Growth::Paused, PAGE_BYTES, &[], (whole.clone(), vec![PAGE_BYTES])).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), whole[..PAGE_BYTES]);
+    };
+
+    cut();
+    Protection::open(directory.path()).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), whole);
+
+    cut();
+    protection.retain(&[]).unwrap();
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 3, "CURRENT, the MANIFEST and its parity");
 }
