@@ -2,13 +2,16 @@
 //! salvaged database, and stay until `replicas.rs` has applied them.
 //!
 //! ```text
-//! repair/maps/          the maps or the list of PGs
-//! repair/names/         objects of any PG
-//! repair/names/PGID     objects of this PG
-//! repair/state/PGID     a part of the PG's info, log or missing set
-//! repair/omap/NUMBER    omap entries; the value is a log entry that names the object
-//! repair/data/NUMBER    locations of data; the value likewise
+//! repair/maps/               the maps or the list of PGs
+//! repair/names/              objects of any PG
+//! repair/names/PGID          objects of this PG
+//! repair/state/PGID          a part of the PG's info, log or missing set
+//! repair/omap/NUMBER         omap entries; the value is a log entry that names the object
+//! repair/omap/NUMBER/data    locations of data; the value likewise
+//! repair/data/NUMBER         an earlier key of that mark, which is only read
 //! ```
+//!
+//! Release 6 refuses an unknown kind of mark. It reads lost data as lost omap entries, and backfills the replica too.
 
 use types::{Error, LogVersion, ObjectId, Result, ShardedPgId};
 use wire::{LogEntry, LogEntryKind, decode_log_entry, encode_log_entry};
@@ -38,7 +41,7 @@ impl Mark {
             Self::Names(pg) => (format!("names/{pg}"), Vec::new()),
             Self::State(pg) => (format!("state/{pg}"), Vec::new()),
             Self::Omap(object) => (format!("omap/{number}"), encode_object(object)),
-            Self::Data(object) => (format!("data/{number}"), encode_object(object)),
+            Self::Data(object) => (format!("omap/{number}/data"), encode_object(object)),
         };
         (format!("{MARK_PREFIX}{key}").into_bytes(), value)
     }
@@ -50,6 +53,7 @@ impl Mark {
             Some(("names", "")) => Self::AllNames,
             Some(("names", pg)) => Self::Names(pg.parse()?),
             Some(("state", pg)) => Self::State(pg.parse()?),
+            Some(("omap", rest)) if rest.ends_with("/data") => Self::Data(decode_log_entry(value)?.object),
             Some(("omap", _)) => Self::Omap(decode_log_entry(value)?.object),
             Some(("data", _)) => Self::Data(decode_log_entry(value)?.object),
             _ => return Err(Error::damaged(format!("the store has an unknown key `{key}`"))),
@@ -67,9 +71,11 @@ fn the_keys_of_the_marks_are_fixed() {
         (Mark::Names(pg), "repair/names/3.1fs2"),
         (Mark::State(pg), "repair/state/3.1fs2"),
         (Mark::Omap(ObjectId::pg_meta(pg.stored())), "repair/omap/7"),
-        (Mark::Data(ObjectId::pg_meta(pg.stored())), "repair/data/7"),
+        (Mark::Data(ObjectId::pg_meta(pg.stored())), "repair/omap/7/data"),
     ] {
         let (key, value) = mark.encode(7);
         assert_eq!((&key[..], Mark::decode(&key, &value)), (expected.as_bytes(), Ok(mark)));
     }
+    let object = ObjectId::pg_meta(pg.stored());
+    assert_eq!(Mark::decode(b"repair/data/7", &encode_object(&object)), Ok(Mark::Data(object)));
 }
