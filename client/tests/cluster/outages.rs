@@ -134,3 +134,17 @@ async fn a_striped_object_survives_the_retry_of_each_of_its_writes() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_client_does_not_wait_for_an_epoch_that_an_idle_cluster_has_lost() {
+    let (mut memory, pool, _) = forgetful().await;
+    let machine = memory.machine_snapshot().await;
+    for verb in ["set", "unset"].into_iter().cycle().take(20) {
+        pool.cluster().command_line(&["osd", verb, "noout"], "").await.unwrap();
+    }
+    let lost = pool.cluster().refresh_map().await.unwrap().epoch();
+    memory.revert(&machine).await.unwrap();
+    let refusal = pool.object("stale").write_full("x").await.unwrap_err();
+    assert!(refusal.code() == Some(ErrorCode::Blocklisted) && pool.cluster().has_other_history(), "{refusal}");
+    assert!(memory.connect().await.unwrap().map().epoch() < lost);
+}

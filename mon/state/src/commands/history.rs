@@ -1,6 +1,7 @@
-//! The command with which an OSD presents its newest map.
+//! The command with which an OSD or a client presents its newest map.
 
-use types::{EntityName, Epoch, Error, Result, Time};
+use map::ClusterMap;
+use types::{EntityName, Epoch, Error, ErrorCode, Result, Time};
 use wire::CommandAnswer;
 
 use super::{Arguments, output::answer_status};
@@ -32,6 +33,27 @@ pub(crate) fn note(
         (None, None) => lineage.note_agreement(now, osd),
     }
     lineage.check_osd(now, osd)
+}
+
+/// Tells a client whether the cluster has returned to a state before the client's map.
+pub(crate) fn judge_client(
+    now: Time,
+    lineage: &Lineage,
+    (state, newest): (&State, Epoch),
+    map: &ClusterMap,
+    arguments: &Arguments,
+) -> Result<CommandAnswer> {
+    let epoch = Epoch(arguments.small_integer_if("epoch").unwrap_or_default());
+    let differs = state.checksum_at(epoch).is_some_and(|own| Some(own) != arguments.small_integer_if("checksum"));
+    if !differs && epoch <= state.epoch() {
+        return Ok(answer_status("the histories agree"));
+    }
+    // If only the monitors have returned, their rebuild continues the client's history.
+    lineage.check_monitors(now, map)?;
+    if !lineage.is_confirmed(now) || (!differs && epoch <= newest) {
+        return Err(Error::retry(format!("the monitors cannot tell yet whether epoch {epoch} is of their history")));
+    }
+    Err(Error::coded(ErrorCode::Blocklisted, format!("the cluster's history lacks this map of epoch {epoch}")))
 }
 
 /// The reply to an OSD in whose history the leader has found no conflict.

@@ -69,6 +69,11 @@ impl Lineage {
         recent.filter_map(|(osd, claim)| Some((*osd, claim.conflict.as_deref()?)))
     }
 
+    /// Whether an OSD has recently presented the monitors' own history.
+    pub fn is_confirmed(&self, now: Time) -> bool {
+        self.0.values().any(|claim| claim.conflict.is_none() && now.since(claim.at) < LIFETIME)
+    }
+
     /// Refuses an OSD that has another history.
     pub fn check_osd(&self, now: Time, osd: OsdId) -> Result<()> {
         let Some(conflict) = self.conflict_of(now, osd) else { return Ok(()) };

@@ -155,3 +155,18 @@ fn a_rebuild_refuses_to_choose_between_pools() {
     let error = rebuilt(&other, &[&other, &after(&NEWER)]).unwrap_err();
     assert!(error.message.contains("it lacks pool `later`"), "{error}");
 }
+
+#[test]
+fn a_client_is_fenced_only_if_the_osds_have_returned_with_the_monitors() {
+    let (newer, mut rig) = (map_of(&after(&NEWER)), after(&[]));
+    let own = map_of(&rig);
+    let present = |rig: &mut Rig, map: &PublishedMap| {
+        rig.command(&format!("mon check-history {} {}", map.epoch(), map.checksum()))
+    };
+    assert_refused(restart(&mut rig, 1, &newer), ErrorKind::Internal, "newer than the monitors' map");
+    assert_refused(present(&mut rig, &newer), ErrorKind::Retry, "the monitors are behind");
+    rig.wait(Duration::from_secs(11));
+    assert_eq!(restart(&mut rig, 0, &own), ControlReply::Done);
+    assert_refused(present(&mut rig, &newer), ErrorKind::Denied, "lacks this map");
+    assert!(matches!(present(&mut rig, &own), ControlReply::Answer(_)));
+}

@@ -138,7 +138,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             may("refusal", TEXT),
         ],
         read("mon"),
-        "Compare an OSD's newest map with the monitors' history (sent by OSDs)",
+        "Compare the sender's newest map with the monitors' history (sent by OSDs and clients)",
         history::accepted,
     ),
     query("mgr stat", &[], read("mgr"), "Show the active manager", mon::mgr_stat),
