@@ -1,13 +1,22 @@
 //! The readable content of an image at one point: the live image or a snapshot, with its chain of parents.
 
-use std::{ops::Range, sync::Arc};
+use std::{
+    ops::Range,
+    sync::{
+        Arc,
+        atomic::{AtomicU8, Ordering},
+    },
+};
 
 use bytes::{Bytes, BytesMut};
 use client::{
     Cluster, Error, ErrorCode, Object, OpBuilder, OpSuccess, Pool, Result, SnapshotId, SubOpResult,
     classes::rbd::{Header, Parent, Pending},
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, Either, select},
+};
 
 use crate::{
     layout::{Layout, in_memory, intersect},
@@ -18,6 +27,10 @@ use crate::{
 
 /// Ancestors of a clone.
 pub(crate) const ANCESTORS_MAX: usize = 32;
+/// After this many reads in a row from the parent, the next read asks the clone and the parent at once.
+const INHERITED_READS_MIN: u8 = 3;
+/// A larger read takes longer to transfer than the round trip that asking at once would save.
+const SPECULATIVE_BYTES_MAX: u64 = 256 << 10;
 
 #[derive(Debug)]
 pub(crate) struct View {
@@ -32,6 +45,8 @@ pub(crate) struct View {
     pub parent: Option<Arc<View>>,
     /// When the image was created. It has lost nothing before then.
     created_ms: u64,
+    /// How many of the last reads in a row have found no object of the clone, up to [`INHERITED_READS_MIN`].
+    inherited_reads: AtomicU8,
 }
 
 impl View {
@@ -61,6 +76,7 @@ impl View {
             overlap,
             parent,
             created_ms: header.created_ms,
+            inherited_reads: AtomicU8::new(0),
         })
     }
 
@@ -134,9 +150,28 @@ impl View {
 
     /// Reads the part of `range` that lies in one object. The result may be short; the rest is zeroes.
     async fn read_object(&self, index: u64, range: &Range<u64>) -> Result<Bytes> {
-        match self.read_own(index, self.layout.within(index, range)).await? {
+        let own = self.read_own(index, self.layout.within(index, range));
+        let inherited = intersect(&self.layout.clip(index, range), &(0..self.overlap));
+        if self.parent.is_none() || inherited.is_empty() {
+            return Ok(own.await?.unwrap_or_default());
+        }
+        let streak = self.inherited_reads.load(Ordering::Relaxed);
+        let is_speculative = streak == INHERITED_READS_MIN && inherited.end - inherited.start <= SPECULATIVE_BYTES_MAX;
+        let parent = self.read_parent(inherited);
+        // A parent never changes, so the time of its read does not matter. The clone's reply alone decides.
+        let (own, parent) = if is_speculative {
+            match select(own.boxed(), parent).await {
+                Either::Left((own, parent)) => (own?, parent),
+                Either::Right((parent, own)) => (own.await?, std::future::ready(parent).boxed()),
+            }
+        } else {
+            (own.await?, parent)
+        };
+        let streak = if own.is_some() { 0 } else { INHERITED_READS_MIN.min(streak + 1) };
+        self.inherited_reads.store(streak, Ordering::Relaxed);
+        match own {
             Some(data) => Ok(data),
-            None => self.read_parent(intersect(&self.layout.clip(index, range), &(0..self.overlap))).await,
+            None => parent.await,
         }
     }
 

@@ -27,7 +27,7 @@ use telemetry::clock::boot_clock_now;
 use tokio::sync::OnceCell;
 use types::Time;
 
-use crate::{errors::of_cluster, iam::Tokens, key_usage::KeyUsage, root_secret::RootSecret};
+use crate::{errors::of_cluster, iam::Tokens, key_refresh::RecentKeys, key_usage::KeyUsage, root_secret::RootSecret};
 
 /// How long keys and IAM policies are cached, and so how long other gateways may miss a change.
 pub(crate) const CACHE_LIFETIME: Duration = Duration::from_secs(5);
@@ -121,6 +121,10 @@ impl<T: Clone> Cache<T> {
     }
 }
 
+fn cache_key(access_key: &str, token: Option<&str>) -> String {
+    format!("{}/{access_key}/{}", access_key.len(), token.unwrap_or_default())
+}
+
 /// Looks up access keys and session tokens.
 pub(crate) struct Keys {
     users: Users,
@@ -128,6 +132,7 @@ pub(crate) struct Keys {
     clock: ClusterClock,
     pub tokens: Tokens,
     pub usage: KeyUsage,
+    pub recent: RecentKeys,
     pub root_secret: RootSecret,
     credentials: Cache<Credentials>,
     display_names: Cache<String>,
@@ -142,6 +147,7 @@ impl Keys {
             clock,
             tokens,
             usage: KeyUsage::default(),
+            recent: RecentKeys::default(),
             root_secret: RootSecret::default(),
             credentials: Cache(Mutex::default()),
             display_names: Cache(Mutex::default()),
@@ -158,6 +164,7 @@ impl Keys {
     ) -> Identity {
         if let Some(key) = &credentials.permanent_key {
             self.usage.note(key, self.clock.now().now_ms());
+            self.recent.note(key, boot_clock_now());
         }
         Identity {
             signature: Some(Signature { is_v4, place, signed_at }),
@@ -212,14 +219,33 @@ impl Keys {
                 }),
             }
         };
-        let key = format!("{}/{access_key}/{}", access_key.len(), token.unwrap_or_default());
-        let credentials = self.credentials.get(&key, self.accounts.generation(), load).await?;
+        let credentials = self.credentials.get(&cache_key(access_key, token), self.accounts.generation(), load).await?;
         let now_ms = self.clock.now().latest_ms();
         // A token from the future was issued during a step of the clock that has been undone.
         if credentials.expires_ms <= now_ms || credentials.issued_ms > now_ms + ISSUE_SKEW_MS {
             return Err(refuse(S3ErrorCode::ExpiredToken, "The session token has expired."));
         }
         Ok(credentials)
+    }
+
+    /// Reloads a permanent key, unless its cache entry is younger than `age`.
+    pub async fn refresh(&self, access_key: &str, age: Duration) -> client::Result<()> {
+        let (key, now, generation) = (cache_key(access_key, None), boot_clock_now(), self.accounts.generation());
+        let cache = || self.credentials.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if cache().get(&key).is_some_and(|(at, seen, _)| now.since(*at) < age && *seen == generation) {
+            return Ok(());
+        }
+        match self.permanent(access_key).await? {
+            Some(loaded) => {
+                let mut cache = cache();
+                // A request may have started a later load meanwhile.
+                if cache.get(&key).is_none_or(|(at, ..)| *at <= now) {
+                    cache.insert(key, (now, generation, Arc::new(OnceCell::from(Some(loaded)))));
+                }
+            }
+            None => drop(cache().remove(&key)),
+        }
+        Ok(())
     }
 
     async fn permanent(&self, access_key: &str) -> client::Result<Option<Credentials>> {

@@ -12,6 +12,7 @@ use crate::{
     access_log::LogWriter,
     defaults::BucketDefaults,
     inline_limit::InlineLimitReporter,
+    key_refresh::KeyRefresher,
     key_usage::UsageWriter,
     metrics::Metrics,
     notifications::Internal,
@@ -73,6 +74,7 @@ impl Gateway {
         let mut workers = self.background.workers();
         workers.push(Box::new(LogWriter(Arc::clone(self))));
         workers.push(Box::new(UsageWriter::new(Arc::clone(self))));
+        workers.push(Box::new(KeyRefresher(Arc::clone(self))));
         workers.push(Box::new(InlineLimitReporter::new(Arc::clone(&self.storage))));
         workers.push(Box::new(HealthReporter::new(Arc::clone(self))));
         let announcement = self.storage.cluster.announce_gateway(&self.settings.name, self.storage.pool_ids());

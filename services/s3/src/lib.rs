@@ -35,6 +35,7 @@ mod gateway;
 mod iam;
 mod import;
 mod inline_limit;
+mod key_refresh;
 mod key_usage;
 mod lifecycle;
 mod limits;

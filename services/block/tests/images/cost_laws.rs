@@ -62,3 +62,23 @@ async fn only_inherited_data_costs_more_with_the_depth_of_a_clone() {
         }
     }
 }
+
+#[tokio::test]
+async fn after_reads_of_inherited_data_a_clone_asks_its_parent_at_once_and_still_prefers_its_own_data() {
+    let rig = Rig::start().await;
+    let parent = rig.create("parent", 2).await;
+    for offset in [0, OBJECT] {
+        parent.write(offset, filled(1, 512)).await.unwrap();
+    }
+    parent.snapshot_create("base").await.unwrap();
+    let clone = rig.clone_of("parent@base", "clone").await;
+    clone.write(OBJECT, filled(2, 512)).await.unwrap();
+    let mut operations = Vec::new();
+    for (offset, byte) in [(0, 1); 5].into_iter().chain([(OBJECT, 2); 20]) {
+        let before = clone.operation_count();
+        assert_eq!(clone.read(offset, 512).await.unwrap(), filled(byte, 512));
+        operations.push(clone.operation_count() - before);
+    }
+    // Only the first read of the clone's own data asks the parent in vain. A read may include a refresh of the header.
+    assert!(operations[5] >= 2 && operations[6..].iter().sum::<u64>() <= 19 + 4, "{operations:?}");
+}

@@ -142,6 +142,7 @@ impl Requests {
             }
             FileCall::Flush { owner } => handles.flush(file, fs.flush(handle, Some(owner))).await.map(empty),
             FileCall::Sync => handles.flush(file, fs.fsync(handle)).await.map(empty),
+            FileCall::SyncData => handles.flush(file, fs.fdatasync(handle)).await.map(empty),
             FileCall::Release => {
                 // The kernel discards this error, so the log is the only place for it.
                 let log = |errno: &Errno| tracing::warn!(%errno, ino = id.ino, "cannot close a file");

@@ -160,15 +160,40 @@ pub enum Call {
 /// A request on an open file.
 #[derive(Debug)]
 pub enum FileCall {
-    Read { offset: u64, length: u32, route: Route },
-    Write { offset: u64, data: Bytes, route: Route, flags: i32, clears_set_id: bool },
-    Allocate { offset: u64, length: u64, mode: i32 },
-    Seek { offset: u64, whence: i32 },
-    Flush { owner: u64 },
+    Read {
+        offset: u64,
+        length: u32,
+        route: Route,
+    },
+    Write {
+        offset: u64,
+        data: Bytes,
+        route: Route,
+        flags: i32,
+        clears_set_id: bool,
+    },
+    Allocate {
+        offset: u64,
+        length: u64,
+        mode: i32,
+    },
+    Seek {
+        offset: u64,
+        whence: i32,
+    },
+    Flush {
+        owner: u64,
+    },
     Sync,
+    /// `fdatasync`.
+    SyncData,
     Release,
     GetLock(Lock),
-    SetLock { lock: Lock, is_flock: bool, waits: bool },
+    SetLock {
+        lock: Lock,
+        is_flock: bool,
+        waits: bool,
+    },
 }
 
 impl Header {
@@ -328,7 +353,7 @@ fn parse_call(opcode: u32, body: &mut Fields, features: u64) -> Result<Call> {
         15 | 16 => body.on_file(|body| body.transfer(opcode == 16))?,
         17 => Call::StatFs,
         18 => body.on_file(|_| Ok(FileCall::Release))?,
-        20 => body.on_file(|_| Ok(FileCall::Sync))?,
+        20 => body.on_file(|body| Ok(if body.u32()? & 1 == 0 { FileCall::Sync } else { FileCall::SyncData }))?,
         21 => {
             let (length, flags) = (body.u32()?, body.i32()?);
             let bits = if features & feature::SETXATTR_EXT == 0 { 0 } else { Fields(body.bytes(8)?).u32()? };

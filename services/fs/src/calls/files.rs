@@ -325,6 +325,13 @@ impl FileSystem {
         if file.live().is_some() { file.volume.sync(file.id.number(), Some(handle)).await } else { Ok(()) }
     }
 
+    /// Makes the file's data and size durable, and reports failed writes. After an overwrite, this saves the request to
+    /// the MDS that [`Self::fsync`] needs for the modification time.
+    pub async fn fdatasync(&self, handle: Handle) -> Result<()> {
+        let file = self.file(handle)?;
+        if file.live().is_some() { file.volume.sync_data(file.id.number(), handle).await } else { Ok(()) }
+    }
+
     /// Makes everything durable that this mount has written to an inode. Reports a failed write once, even if the handle
     /// that wrote has been closed. Closing a handle does not report that failure again, because an NFS server would pass
     /// it on to the read for which it reopens the file.

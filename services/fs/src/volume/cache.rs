@@ -34,6 +34,8 @@ pub(super) struct Grant {
     pub part: Option<(Range<u64>, Inode)>,
     /// The inode had a deferred change under this grant.
     pub ends_in_log: bool,
+    /// The `stored_end` that a `Sync` has made durable under this grant, and the node's `resizes` at that time.
+    pub synced: Option<(u64, u32)>,
 }
 
 impl Grant {
@@ -47,6 +49,7 @@ impl Grant {
             context: Arc::new(context),
             part: None,
             ends_in_log: false,
+            synced: None,
         }
     }
 }
@@ -175,6 +178,13 @@ impl Node {
 
     pub fn has_range_grant(&self) -> bool {
         self.grant.as_ref().is_some_and(|grant| grant.part.is_some())
+    }
+
+    /// Whether a `Sync` would store only new times. The first one under a grant also waits for the recalls of other
+    /// clients' caches, and no client caches the file afterwards.
+    pub fn is_size_synced(&self) -> bool {
+        let grant = self.grant.as_ref().filter(|grant| grant.part.is_none());
+        grant.is_some_and(|grant| grant.synced == Some((grant.stored_end, self.resizes)))
     }
 
     /// The writes that the OSDs have.

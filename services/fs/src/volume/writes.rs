@@ -296,17 +296,40 @@ impl Volume {
     /// Flushes the data, and then makes the size and the modification time durable. Reports a failed write once per
     /// handle, and once without a handle.
     pub async fn sync(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
-        self.await_stores(ino).await;
-        self.await_flush(ino).await?;
-        self.await_log().await;
-        self.report(ino, |state| state.take_error(ino, handle)).await?;
+        self.sync_stored(ino, handle).await?;
         self.sync_size(ino).await?;
         handle.map_or(Ok(()), |handle| self.check_handle(ino, handle))
     }
 
+    /// Like [`Self::sync`], but leaves the modification time to a later request if the size is durable already. If this
+    /// client dies first, the MDS sets a new time when it ends the grant, so backups still see the change.
+    pub async fn sync_data(self: &Arc<Self>, ino: Ino, handle: Handle) -> Result<()> {
+        self.sync_stored(ino, Some(handle)).await?;
+        if !self.lock().leases.get(ino).is_some_and(|node| node.is_size_synced()) {
+            self.sync_size(ino).await?;
+        }
+        self.check_handle(ino, handle)
+    }
+
+    /// Waits for the file's data and for deferred changes, and reports a failed write.
+    async fn sync_stored(self: &Arc<Self>, ino: Ino, handle: Option<Handle>) -> Result<()> {
+        self.await_stores(ino).await;
+        self.await_flush(ino).await?;
+        self.await_log().await;
+        self.report(ino, |state| state.take_error(ino, handle)).await
+    }
+
     async fn sync_size(&self, ino: Ino) -> Result<()> {
-        let flush = self.lock().leases.get(ino).and_then(|node| node.flush_report());
-        self.ask(0, Operation::Sync { ino, flush }).await.map(drop)
+        let (flush, resizes) =
+            self.lock().leases.get(ino).map_or((None, 0), |node| (node.flush_report(), node.resizes));
+        self.ask(0, Operation::Sync { ino, flush }).await?;
+        if let Some((id, written)) = flush.and_then(|flush| Some((flush.grant, flush.written?)))
+            && let Some(grant) = self.lock().leases.get_mut(ino).and_then(|node| node.grant.as_mut())
+            && grant.id == id
+        {
+            grant.synced = Some((written.data_end, resizes));
+        }
+        Ok(())
     }
 
     /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.

@@ -72,6 +72,7 @@ pub struct OpenIndex {
     usage: Mutex<Option<(Time, Counters)>>,
     /// PUTs of existing keys since the last PUT of a new key.
     overwrites: AtomicU8,
+    pub(crate) last_uploads: crate::objects::last_uploads::LastUploads,
 }
 
 impl Deref for OpenIndex {
@@ -219,6 +220,7 @@ impl Indexes {
             changes: Changes::default(),
             usage: Mutex::default(),
             overwrites: AtomicU8::new(0),
+            last_uploads: Default::default(),
         })
     }
 

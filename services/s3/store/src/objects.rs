@@ -9,6 +9,7 @@ pub(crate) mod golden;
 mod indexed;
 mod inline;
 mod invariants;
+pub(crate) mod last_uploads;
 mod listing;
 mod measurement;
 pub mod migrated;
@@ -593,6 +594,17 @@ impl Store {
             assert!(!crate::inline::is_inline(part.data), "a part is never inline");
             invariants::assert_new_data(part.data, |tag| self.storage.intents.is_open(tag));
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
+            let backend = self.backend();
+            if let Backend::Indexed(index) = &backend
+                && part.modified_ms != 0
+            {
+                actor.check_waiting()?;
+                match index.put_part_unread(key, id, part).await {
+                    Ok(true) => return Ok(()),
+                    Ok(false) => {}
+                    Err(stop) => self.recover(&backend, stop).await?,
+                }
+            }
             let mut conflicts = Conflicts::default();
             loop {
                 let mut upload = self.upload(key, id).await?.ok_or(StoreError::NoSuchUpload)?;

@@ -298,7 +298,11 @@ impl<'a> Actor<'a> {
                 match self.random.below(10) {
                     0..=3 => violation = violation.and(self.verify(name).await),
                     4..=6 => {
-                        let flushed = if value % 3 > 0 { fs.flush(handle, None).await } else { fs.fsync(handle).await };
+                        let flushed = match value % 6 {
+                            0 => fs.fsync(handle).await,
+                            3 => fs.fdatasync(handle).await,
+                            _ => fs.flush(handle, None).await,
+                        };
                         result = flushed.and(result);
                         states.drain(..if result.is_ok() { states.len() - 1 } else { 0 });
                     }

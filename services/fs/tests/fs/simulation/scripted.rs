@@ -58,6 +58,27 @@ fn a_synced_file_stays_usable_after_an_eviction() {
 }
 
 #[test]
+fn fdatasync_of_an_overwrite_asks_no_mds_and_a_crash_still_changes_the_time() {
+    script(false, async |world, one, other| {
+        let file = create(&one, "/database", 0).await?;
+        let mut requests = Vec::new();
+        for (offset, data) in [(0, "aaaa"), (0, "b"), (4, "c"), (1, "d")] {
+            one.write(file, offset, data.as_bytes()).await?;
+            let before = world.lock().statistics.requests;
+            one.fdatasync(file).await?;
+            requests.push(world.lock().statistics.requests - before);
+        }
+        assert_eq!(requests, [1, 0, 1, 0], "only a new size needs the MDS");
+        let written = stat(&one, "/database").await?;
+        cut_off(world, Path::HostToMds(0));
+        assert_eq!(get(&other, "/database").await?, b"bdaac");
+        assert_eq!(world.lock().statistics.evictions, 1);
+        assert!(stat(&other, "/database").await?.mtime >= written.mtime);
+        Ok(())
+    });
+}
+
+#[test]
 fn a_listing_carries_the_attributes_and_is_cached() {
     script(false, async |world, one, other| {
         for number in 0..20 {

@@ -220,18 +220,36 @@ impl Indexed {
     }
 
     pub(super) async fn put_part(&self, key: &str, upload: &Upload, part: &Part) -> Served<bool> {
-        let mut update = Update::default();
-        let old = self.part(key, upload.id, part.number).await?.unwrap_or_default();
+        let old = self.part(key, upload.id, part.number).await?;
+        let stored = self.store_part(key, upload, old, part).await?;
+        Ok(stored.map(|upload| self.0.last_uploads.offer(upload)).is_some())
+    }
+
+    /// Adds a new part in one round trip to the index, if this gateway has added the previous one.
+    pub(super) async fn put_part_unread(&self, key: &str, id: Tag, part: &Part) -> Served<bool> {
+        let Some(upload) = self.0.last_uploads.take(id) else { return Ok(false) };
+        let stored = self.store_part(key, &upload, None, part).await?;
+        Ok(stored.map(|upload| self.0.last_uploads.confirm(upload)).is_some())
+    }
+
+    /// Replaces the part `old`. Returns the upload's new record, or `None` after a conflict.
+    async fn store_part(&self, key: &str, upload: &Upload, old: Option<Part>, part: &Part) -> Served<Option<Upload>> {
+        let (mut update, record) = (Update::default(), records::part_key(key, upload.id, part.number));
+        if old.is_none() {
+            update.expectations.push(absent(record.clone()));
+        }
+        let old = old.unwrap_or_default();
         if old.data != part.data {
             self.discard(&mut update, key, old.data, old.placement, Some(upload.id));
         }
         let grown = Upload { size: (upload.size + part.size).saturating_sub(old.size), ..upload.clone() };
         add(&mut update, 1, [0, grown.size.cast_signed() - upload.size.cast_signed()]);
         update.expectations.push(unchanged(records::upload_key(key, upload.id), &upload.guard));
-        let batch = Batch::default()
-            .put(records::upload_key(key, upload.id), grown.to_value()?)
-            .put(records::part_key(key, upload.id, part.number), records::value(PART, part)?);
-        self.update(Update { batch, ..update }).await
+        let value = grown.to_value()?;
+        let stored = Upload::of_value(&value)?;
+        let batch =
+            Batch::default().put(records::upload_key(key, upload.id), value).put(record, records::value(PART, part)?);
+        Ok(self.update(Update { batch, ..update }).await?.then_some(stored))
     }
 
     pub(super) async fn move_part(&self, key: &str, version: &Version, old: &Part, new: &Part) -> Served<bool> {
