@@ -193,7 +193,8 @@ impl DirectReads {
             }
             None if map.daemons_support(Release::SEVENTH) => {
                 self.nearness.follow(map);
-                let replica = self.nearness.nearer_than(interval.primary?.0, (0..pool.size).filter_map(usable_at))?;
+                let replica =
+                    self.nearness.nearer_than(map, interval.primary?.0, (0..pool.size).filter_map(usable_at))?;
                 Some((REPLICA_LAYOUT, vec![replica]))
             }
             _ => None,

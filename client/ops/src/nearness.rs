@@ -5,7 +5,7 @@
 
 use std::{iter, net::IpAddr};
 
-use map::PublishedMap;
+use map::{PublishedMap, Weight};
 use rustc_hash::FxHashMap;
 use types::{Epoch, OsdId};
 
@@ -30,9 +30,22 @@ impl Nearness {
     }
 
     /// The first of the nearest replicas, unless the primary is as near.
-    pub fn nearer_than(&self, primary: OsdId, replicas: impl Iterator<Item = OsdId>) -> Option<OsdId> {
+    ///
+    /// A replica on a slower device does not count: the monitors give a failing disk the primary affinity zero, and a
+    /// pool may keep its primaries on SSDs and its other replicas on hard disks.
+    pub fn nearer_than(
+        &self,
+        map: &PublishedMap,
+        primary: OsdId,
+        replicas: impl Iterator<Item = OsdId>,
+    ) -> Option<OsdId> {
         let distance = |osd: &OsdId| self.distances.get(osd).copied().unwrap_or(usize::MAX);
-        replicas.min_by_key(distance).filter(|nearest| distance(nearest) < distance(&primary))
+        let class = |osd: OsdId| map.crush.class_of(osd.0.cast_signed());
+        let is_as_fast = |osd: &OsdId| {
+            map.osds.get(osd).is_some_and(|state| state.primary_affinity > Weight::ZERO)
+                && class(*osd) == class(primary)
+        };
+        replicas.filter(|osd| distance(osd) < distance(&primary)).filter(is_as_fast).min_by_key(distance)
     }
 }
 

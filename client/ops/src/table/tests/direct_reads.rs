@@ -209,6 +209,14 @@ fn a_large_read_uses_the_nearest_replica() {
 }
 
 #[test]
+fn a_replica_that_is_not_wanted_as_a_primary_is_not_read() {
+    let mut map = two_rooms();
+    let slow = OsdState { primary_affinity: Weight::ZERO, ..map.osds[&OsdId(2)].clone() };
+    map.osds.insert(OsdId(2), slow);
+    assert_eq!(source_of(map, "10.0.2.2"), 1);
+}
+
+#[test]
 fn replicas_are_not_read_below_gate_7() {
     let mut map = two_rooms();
     map.require_osd_release = types::Release::SIXTH.0;
