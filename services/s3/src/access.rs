@@ -481,6 +481,24 @@ impl Request {
         })
     }
 
+    /// Whether the caller of a listing may also run `operation` on one of the listed objects.
+    pub fn may_on_listed(
+        &self,
+        operation: &str,
+        key: &str,
+        version: Option<&str>,
+        object: ObjectFacts<'_>,
+    ) -> S3Result<bool> {
+        let (side, acl) = (self.side(Subject::Target)?, acls::decode_object_acl(object.access)?);
+        let action = Operation::named(operation).ok_or_else(denied)?.action(version);
+        let decision = self.decide(action, Resource::Object(&side.settings.access, key, acl.as_ref()), |context| {
+            side.describe(context);
+            context.replace("s3:VersionId", version.map(str::to_owned));
+            object.tags.iter().for_each(|(key, value)| context.add(&format!("s3:ExistingObjectTag/{key}"), value));
+        });
+        Ok(decision.is_allowed())
+    }
+
     fn may_on(&self, key: &str, action: &str) -> bool {
         self.side(Subject::Target).is_ok_and(|side| {
             let resource = Resource::Object(&side.settings.access, key, None);

@@ -138,7 +138,10 @@ impl Form {
             let value = fields.expand(value);
             match name.as_str() {
                 "x-amz-algorithm" | "x-amz-credential" | "x-amz-date" | "x-amz-signature" => {}
-                "x-amz-copy-source" | "x-amz-content-sha256" | "x-amz-decoded-content-length" => {
+                "x-amz-copy-source"
+                | "x-amz-content-sha256"
+                | "x-amz-decoded-content-length"
+                | "x-minio-fanout-list" => {
                     return Err(invalid_argument(format!("The field `{name}` is not valid in a form upload.")));
                 }
                 "acl" => head.add_header("x-amz-acl", &value)?,

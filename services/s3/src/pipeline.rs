@@ -158,7 +158,7 @@ impl Pipeline {
             error = self.stalled(&received) => Err(error),
         };
         let mut response = outcome.unwrap_or_else(error_response);
-        complete_error(&mut response, &id);
+        complete_error(&mut response, &id, &request_headers);
         let stated = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
         let length = stated.or_else(|| hyper::body::Body::size_hint(response.body()).exact()).unwrap_or(0);
         let error = error_code(&response);
@@ -505,8 +505,8 @@ pub(crate) fn error_response(error: S3Error) -> HttpResponse {
     })
 }
 
-/// Adds the request id to an error document, and a message if the library gave none.
-fn complete_error(response: &mut HttpResponse, id: &str) {
+/// Adds the request id to an error document, a message if the library gave none, and the condition that has failed.
+fn complete_error(response: &mut HttpResponse, id: &str, request_headers: &HeaderMap) {
     if response.status() == StatusCode::NOT_MODIFIED {
         // A cache would store the error document's type as that of the object.
         response.headers_mut().remove(CONTENT_TYPE);
@@ -518,7 +518,15 @@ fn complete_error(response: &mut HttpResponse, id: &str) {
     };
     let reason = response.status().canonical_reason().filter(|_| !start.contains("<Message>"));
     let message = reason.map(|reason| text_element("Message", reason)).unwrap_or_default();
-    *response.body_mut() = format!("{start}{message}{}</Error>", text_element("RequestId", id)).into();
+    // s3fs recognizes a refused exclusive creation by this element. Of several conditions, any may have failed.
+    let conditions: Vec<_> = request_headers.keys().filter(|name| name.as_str().contains("if-")).collect();
+    let condition = match conditions[..] {
+        _ if response.status() != StatusCode::PRECONDITION_FAILED => String::new(),
+        [only] if only == "if-none-match" => text_element("Condition", "If-None-Match"),
+        [only] if only == "if-match" => text_element("Condition", "If-Match"),
+        _ => String::new(),
+    };
+    *response.body_mut() = format!("{start}{message}{condition}{}</Error>", text_element("RequestId", id)).into();
 }
 
 /// Validates the request's XML. Every document passes here before the protocol library reads it.

@@ -66,6 +66,10 @@ impl Service {
             let started = boot_clock_now();
             let outcome = async {
                 accepted.check(operation, &request.head)?;
+                // A restore within this process may meet an archive that an earlier release has stored.
+                if request.exchange.address.is_some() {
+                    parameters::check_batch_upload(&request.head)?;
+                }
                 self.authorize(&request, operation).await?;
                 let ticket = self.gateway.storage.admission.admit(request.user.flow()).await.map_err(of_store)?;
                 let task = tokio::spawn(ticket.run(execution));

@@ -3,6 +3,7 @@
 mod copies;
 mod cost_laws;
 mod inline;
+mod listed_details;
 mod lost_pgs;
 mod quotas;
 mod served;

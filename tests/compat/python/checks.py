@@ -41,7 +41,7 @@ def refused(code, status, call, *args, **kwargs):
     except ClientError as error:
         found = error.response["Error"]["Code"], error.response["ResponseMetadata"]["HTTPStatusCode"]
         assert found == (code, status), f"{found} instead of {(code, status)}"
-        return
+        return error.response["Error"]
     raise AssertionError(f"not refused; {code} was expected")
 
 
@@ -150,8 +150,8 @@ def check_conditions():
     refused("304", 304, get, IfModifiedSince=modified)
     get(IfUnmodifiedSince=modified)
     put = lambda **kwargs: s3.put_object(Bucket="checks", Key="cond", Body=b"2", **kwargs)
-    refused("PreconditionFailed", 412, put, IfNoneMatch="*")
-    refused("PreconditionFailed", 412, put, IfMatch='"other"')
+    assert refused("PreconditionFailed", 412, put, IfNoneMatch="*")["Condition"] == "If-None-Match"
+    assert refused("PreconditionFailed", 412, put, IfMatch='"other"')["Condition"] == "If-Match"
     put(IfMatch=etag)
     refused("NoSuchKey", 404, s3.put_object, Bucket="checks", Key="cond-none", Body=b"", IfMatch=etag)
     wins = []

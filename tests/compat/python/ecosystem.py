@@ -47,6 +47,19 @@ def check_minio_client(bucket):
     mc("mirror", "mirrored", f"ika/{bucket}/again")
     assert [read(bucket, f"again/{key}") for key in ("a b", "z")] == [b"first", b"other"]
 
+    s3.put_object(Bucket=bucket, Key="tagged", Body=b"pixels", Tagging="kind=a%20cat", Metadata={"taken-by": "ada", "a*b": "c"})
+    for condition in ["--tags", "kind=a cat"], ["--metadata", "taken-by=ada"], ["--versions", "--tags", "kind=a cat"]:
+        found = mc("find", f"ika/{bucket}", *condition).splitlines()
+        assert len(found) == 1 and f"{bucket}/tagged" in found[0], (condition, found)
+    mc("cp", "-a", f"ika/{bucket}/tagged", "preserved")
+    assert pathlib.Path("preserved").read_bytes() == b"pixels"
+    try:
+        mc("rm", "--force", "--purge", f"ika/{bucket}/tagged")
+    except AssertionError as refusal:
+        assert "x-minio-force-delete" in str(refusal), refusal
+    assert read(bucket, "tagged") == b"pixels"
+    refused("NotImplemented", s3.put_object, Bucket=bucket, Key="batch.tar", Metadata={"snowball-auto-extract": "true"})
+
 
 def check_restic_role(bucket):
     trust = policy({"Principal": {"AWS": iam.create_user(UserName="host")["User"]["Arn"]}, "Action": "sts:AssumeRole"})

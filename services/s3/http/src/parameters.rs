@@ -24,7 +24,7 @@ pub struct Accepted {
 const EVERYWHERE: &str = "x-amz-date x-amz-content-sha256 x-amz-decoded-content-length x-amz-trailer x-amz-user-agent \
     x-amz-api-version x-amz-te x-amz-sdk-checksum-algorithm x-amz-checksum-algorithm x-amz-checksum-crc32 \
     x-amz-checksum-crc32c x-amz-checksum-crc64nvme x-amz-checksum-sha1 x-amz-checksum-sha256 x-amz-request-payer \
-    x-amz-expected-bucket-owner x-amz-security-token x-amz-cf-id x-amz-cf-pop";
+    x-amz-expected-bucket-owner x-amz-security-token x-amz-cf-id x-amz-cf-pop x-minio-source-proxy-request";
 /// The headers of S3 whose names have a single word. AWS ignores unknown headers. The gateway ignores only those with a
 /// single word, because S3 gives its new features longer names.
 const SINGLE_WORDS: &str = "x-amz-acl x-amz-mfa x-amz-restore x-amz-tagging";
@@ -32,7 +32,10 @@ const NUMBERS: &str = "x-amz-if-match-size x-amz-max-parts x-amz-mp-object-size 
 const ACL: &str = "x-amz-acl x-amz-grant-full-control x-amz-grant-read x-amz-grant-read-acp x-amz-grant-write \
     x-amz-grant-write-acp";
 /// Standard headers that change the meaning of a request. Like `x-amz-*` headers, they must be listed to be accepted.
-const GUARDED: &str = "x-amz-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
+const GUARDED: &str =
+    "x-amz-* x-minio-* if-match if-none-match if-modified-since if-unmodified-since if-range content-range";
+/// MinIO's subresources. A GET with one of them would return a listing or an object.
+const MINIO_PARAMETERS: &str = "events lambdaArn minio-inventory qos qos-metrics replication-*";
 const NEW_OBJECT: &str = "x-amz-meta-* x-amz-storage-class x-amz-tagging x-amz-website-redirect-location \
     x-amz-object-lock-mode x-amz-object-lock-retain-until-date x-amz-object-lock-legal-hold";
 /// Operations other than those that create an object check these headers against the object.
@@ -54,8 +57,10 @@ const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accep
 }
 
 pub const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
-pub const CREATE_BUCKET: Accepted = accepts(&[ACL, "x-amz-object-ownership", "x-amz-bucket-object-lock-enabled"], "");
-pub const BUCKET: Accepted = accepts(&[], "");
+pub const CREATE_BUCKET: Accepted =
+    accepts(&[ACL, "x-amz-object-ownership", "x-amz-bucket-object-lock-enabled x-minio-force-create"], "");
+/// A forced DeleteBucket removes an empty bucket, and refuses any other.
+pub const BUCKET: Accepted = accepts(&["x-minio-force-delete"], "");
 pub const BUCKET_LOCATION: Accepted = accepts(&[], "location");
 pub const BUCKET_VERSIONING: Accepted = accepts(&[], "versioning");
 pub const BUCKET_LOCK: Accepted = accepts(&["x-amz-bucket-object-lock-token"], "object-lock");
@@ -73,9 +78,13 @@ pub const LIST_OBJECTS_V2: Accepted =
 pub const LIST_VERSIONS: Accepted =
     accepts(&[LISTING], "versions delimiter encoding-type key-marker max-keys prefix version-id-marker");
 pub const READ_OBJECT: Accepted = accepts(
-    &[ENCRYPTION, "if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode"],
+    &[
+        ENCRYPTION,
+        "if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode \
+         x-amz-tagging-directive",
+    ],
     "partNumber versionId response-cache-control response-content-disposition response-content-encoding \
-     response-content-language response-content-type response-expires",
+     response-content-language response-content-type response-expires events qos",
 );
 pub const OBJECT_ATTRIBUTES: Accepted =
     accepts(&[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
@@ -111,9 +120,10 @@ pub const REPLICATION: Accepted = accepts(&["x-amz-bucket-object-lock-token"], "
 pub const REPLICA: Accepted = accepts(&[], "ika-replica");
 
 /// Query parameters that S3 defines for some operation.
-const S3_PARAMETERS: &str = "abac accelerate acl analytics attributes bucket-region continuation-token cors delete \
-    delimiter encoding-type encryption fetch-owner intelligent-tiering inventory key-marker legal-hold lifecycle \
-    list-type location logging marker max-buckets max-keys max-parts max-uploads metadataConfiguration \
+const S3_PARAMETERS: &str = "abac accelerate acl analytics annotation annotationName attributes bucket-region \
+    continuation-token cors delete delimiter encoding-type encryption fetch-owner intelligent-tiering inventory \
+    key-marker legal-hold lifecycle list-type location logging marker max-buckets max-keys max-parts max-uploads \
+    metadataConfiguration \
     metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock ownershipControls \
     part-number-marker partNumber policy policyStatus prefix publicAccessBlock renameObject replication requestPayment \
     response-* restore retention select select-type session start-after tagging torrent upload-id-marker uploadId \
@@ -126,6 +136,16 @@ fn lists(list: &str, name: &str) -> bool {
 
 pub fn is_s3_parameter(name: &str) -> bool {
     lists(S3_PARAMETERS, name)
+}
+
+/// Refuses the batch upload of MinIO's SDKs, which would otherwise store the archive in place of its files.
+pub fn check_batch_upload(head: &Head) -> S3Result<()> {
+    const NAME: &str = "x-amz-meta-snowball-auto-extract";
+    let is_batch = head.header(NAME).is_some_and(|value| value.eq_ignore_ascii_case("true"));
+    if is_batch && !head.headers.contains_key("x-amz-copy-source") {
+        return Err(not_implemented(format!("Archives are not extracted (`{NAME}`). Upload each object.")));
+    }
+    Ok(())
 }
 
 impl Accepted {
@@ -153,7 +173,9 @@ impl Accepted {
             }
         }
         // S3 reserves `x-` names for applications. Reads also allow other names, such as those that defeat caches.
-        let is_own = |name: &str| !is_s3_parameter(name) && (is_read || name.starts_with("x-"));
+        let is_own = |name: &str| {
+            !is_s3_parameter(name) && !lists(MINIO_PARAMETERS, name) && (is_read || name.starts_with("x-"))
+        };
         match head.query.keys().find(|name| !lists(self.query, name) && !is_own(name)) {
             Some(name) => Err(not_implemented(format!("{operation} does not support the query parameter `{name}`."))),
             None => Ok(()),
@@ -191,6 +213,28 @@ mod tests {
         ] {
             assert_eq!(code(&PUT_OBJECT, "PUT", "", &[(name, value)]), expected, "{name}: {value}");
         }
+    }
+
+    #[test]
+    fn an_extension_of_minio_is_refused_unless_it_works_or_changes_nothing() {
+        for (accepted, method, query, header, expected) in [
+            (&DELETE_OBJECT, "DELETE", "", "x-minio-force-delete", "NotImplemented"),
+            (&BUCKET, "DELETE", "", "x-minio-force-delete", ""),
+            (&CREATE_BUCKET, "PUT", "", "x-minio-force-create", ""),
+            (&READ_OBJECT, "GET", "", "x-minio-extract", "NotImplemented"),
+            (&LIST_OBJECTS_V2, "GET", "list-type=2", "x-minio-extract", "NotImplemented"),
+            (&PUT_OBJECT, "PUT", "", "x-minio-source-mtime", "NotImplemented"),
+            (&READ_OBJECT, "GET", "qos=1", "x-amz-tagging-directive", ""),
+            (&READ_OBJECT, "GET", "annotation", "accept", "NotImplemented"),
+            (&READ_OBJECT, "GET", "lambdaArn=a", "accept", "NotImplemented"),
+            (&LIST_OBJECTS, "GET", "events=s3:*&ping=10", "accept", "NotImplemented"),
+            (&LIST_OBJECTS, "GET", "replication-metrics=2", "accept", "NotImplemented"),
+            (&LIST_OBJECTS_V2, "GET", "list-type=2&metadata=true&unsorted=true", "accept", ""),
+        ] {
+            assert_eq!(code(accepted, method, query, &[(header, "true")]), expected, "{query} {header}");
+        }
+        let batch = |value| Head::for_test("PUT", "/bucket/a.tar", &[("x-amz-meta-snowball-auto-extract", value)]);
+        assert!(check_batch_upload(&batch("true")).is_err() && check_batch_upload(&batch("false")).is_ok());
     }
 
     #[test]

@@ -68,8 +68,13 @@ pub fn to_document(tags: Tags) -> Vec<dto::Tag> {
 /// Converts the `tagging` field of a form into the value of an `x-amz-tagging` header.
 pub fn xml_to_header(document: &str) -> S3Result<String> {
     let tagging = crate::xml::parse(document.as_bytes())?;
-    let pair = |(key, value): (String, String)| format!("{}={}", encode_component(&key), encode_component(&value));
-    Ok(of_document(tagging)?.into_iter().map(pair).collect::<Vec<_>>().join("&"))
+    Ok(to_header(&of_document(tagging)?))
+}
+
+/// The value of an `x-amz-tagging` header.
+pub fn to_header(tags: &Tags) -> String {
+    let pair = |(key, value): (&String, &String)| format!("{}={}", encode_component(key), encode_component(value));
+    tags.iter().map(pair).collect::<Vec<_>>().join("&")
 }
 
 /// Adds the tags in the `Tags` of CreateBucket or TagResource to those of a bucket.

@@ -6,6 +6,7 @@ use client::classes::s3_index::{PAGE_ITEMS_MAX, behind_all};
 use s3_http::{errors::invalid_argument, times::timestamp};
 use s3_store::{
     buckets::BucketInfo,
+    encryption::KeySource,
     objects::{Item, Page, Query, Version, VersionsAfter},
 };
 use s3s::{
@@ -18,7 +19,7 @@ use s3s::{
 };
 
 use super::{Service, objects::shown_scope, uploads::shown_algorithm};
-use crate::{errors::of_store, request::Request};
+use crate::{access::ObjectFacts, attributes::headers_of, errors::of_store, request::Request};
 
 /// Names as the client wants them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -139,6 +140,65 @@ fn show_object(key: String, version: &Version, owner: Option<dto::Owner>) -> dto
     }
 }
 
+/// What MinIO's parameter `metadata=true` adds to an entry. `mc find` filters by it.
+#[derive(Default)]
+struct Details {
+    metadata: Vec<(String, String)>,
+    tags: Option<String>,
+}
+
+impl Details {
+    fn are_asked_for(request: &Request) -> bool {
+        request.head.parameter("metadata") == Some("true")
+    }
+
+    /// Has only what HeadObject and GetObjectTagging would tell the caller.
+    fn of(request: &Request, key: &str, id: Option<&str>, version: &Version) -> S3Result<Self> {
+        let (mut details, attributes) = (Self::default(), &version.attributes);
+        if !Self::are_asked_for(request) {
+            return Ok(details);
+        }
+        let facts = ObjectFacts { access: &version.access, tags: &attributes.extension.tags };
+        let needs_key = version.encryption.as_ref().is_some_and(|it| matches!(it.source, KeySource::Customer));
+        if !needs_key && request.may_on_listed("HeadObject", key, id, facts)? {
+            let own = attributes.metadata.iter().map(|(name, value)| (metadata_name(name), value.clone()));
+            details.metadata =
+                headers_of(attributes).map(|(name, value)| (name.to_owned(), value)).chain(own).collect();
+            // Each name becomes that of an element, and one character that XML forbids would spoil the whole page.
+            details.metadata.retain(|(name, value)| {
+                name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+                    && !value.contains(|c: char| c.is_control() || "\u{fffe}\u{ffff}".contains(c))
+            });
+        }
+        if !facts.tags.is_empty() && request.may_on_listed("GetObjectTagging", key, id, facts)? {
+            details.tags = Some(s3_http::tags::to_header(facts.tags));
+        }
+        Ok(details)
+    }
+
+    fn write(&self, name: &str, entry: &impl SerializeContent, writer: &mut Serializer<&mut Vec<u8>>) -> SerResult {
+        writer.element(name, |writer| {
+            entry.serialize_content(writer)?;
+            if !self.metadata.is_empty() {
+                writer.element("UserMetadata", |writer| {
+                    self.metadata.iter().try_for_each(|(name, value)| writer.content(name, value))
+                })?;
+            }
+            self.tags.iter().try_for_each(|tags| writer.content("UserTags", tags))
+        })
+    }
+}
+
+/// MinIO's clients look for Go's spelling of the header: `X-Amz-Meta-Taken-By`.
+fn metadata_name(name: &str) -> String {
+    let mut header = format!("x-amz-meta-{name}");
+    let starts: Vec<usize> = header.match_indices('-').map(|(at, _)| at + 1).chain([0]).collect();
+    for at in starts {
+        header.get_mut(at..=at).into_iter().for_each(str::make_ascii_uppercase);
+    }
+    header
+}
+
 /// A page of current objects, and how it is shown.
 struct Shown {
     listing: Page<Version>,
@@ -183,7 +243,7 @@ impl Service {
             Item::Entry { key, .. } => hex::encode(key),
             Item::Prefix(prefix) => hex::encode(behind_all(prefix.as_bytes())),
         });
-        Ok(ListObjectsV2Output {
+        let mut page = ListObjectsV2Output {
             name: Some(input.bucket),
             prefix: names.show_text(Some(input.prefix.unwrap_or_default())),
             max_keys: i32::try_from(query.items_max).ok(),
@@ -197,7 +257,17 @@ impl Service {
             encoding_type: input.encoding_type,
             start_after: names.show_text(input.start_after),
             ..ListObjectsV2Output::default()
-        })
+        };
+        if Details::are_asked_for(request) {
+            let details = listing.items.iter().filter_map(|item| match item {
+                Item::Entry { key, value, .. } => Some(Details::of(request, key, None, value)),
+                Item::Prefix(_) => None,
+            });
+            let objects = page.contents.take().into_iter().flatten().zip(details);
+            let entries = objects.map(|(object, details)| Ok(Listed::Object(object, details?)));
+            set_document(request, "ListBucketResult", &page, &entries.collect::<S3Result<Vec<_>>>()?)?;
+        }
+        Ok(page)
     }
 
     pub(super) async fn list_v1(&self, request: &Request, input: ListObjectsInput) -> S3Result<ListObjectsOutput> {
@@ -257,19 +327,23 @@ impl Service {
             if value.is_marker {
                 history.push(Listed::Marker(DeleteMarkerEntry { is_latest, key, last_modified, owner, version_id }));
             } else {
-                history.push(Listed::Version(ObjectVersion {
-                    storage_class: Some(value.attributes.storage_class_name().into()),
-                    restore_status: None,
-                    checksum_algorithm,
-                    checksum_type,
-                    e_tag,
-                    is_latest,
-                    key,
-                    last_modified,
-                    owner,
-                    size,
-                    version_id,
-                }));
+                let details = Details::of(request, item.name(), version_id.as_deref(), value)?;
+                history.push(Listed::Version(
+                    ObjectVersion {
+                        storage_class: Some(value.attributes.storage_class_name().into()),
+                        restore_status: None,
+                        checksum_algorithm,
+                        checksum_type,
+                        e_tag,
+                        is_latest,
+                        key,
+                        last_modified,
+                        owner,
+                        size,
+                        version_id,
+                    },
+                    details,
+                ));
             }
         }
         let last = listing.items.last().filter(|_| listing.more);
@@ -292,30 +366,34 @@ impl Service {
             encoding_type: input.encoding_type,
             ..ListObjectVersionsOutput::default()
         };
-        let document = versions_document(&page, &history).map_err(s3s::S3Error::internal_error)?;
-        request.reply_document.get_or_init(|| document.into());
+        set_document(request, "ListVersionsResult", &page, &history)?;
         Ok(page)
     }
 }
 
 enum Listed {
-    Version(ObjectVersion),
+    Object(dto::Object, Details),
+    Version(ObjectVersion, Details),
     Marker(DeleteMarkerEntry),
 }
 
-/// Clients take a key's history from the order of the elements. The protocol library would list the markers apart.
-fn versions_document(page: &ListObjectVersionsOutput, history: &[Listed]) -> SerResult<Vec<u8>> {
+/// Clients take a key's history from the order of the elements. The protocol library would list the markers apart, and
+/// does not know the [`Details`].
+fn set_document(request: &Request, root: &str, page: &impl SerializeContent, entries: &[Listed]) -> S3Result<()> {
     let mut document = Vec::new();
     let mut writer = Serializer::new(&mut document);
-    writer.decl()?;
-    writer.element_with_ns("ListVersionsResult", s3_http::xml::NAMESPACE, |writer| {
-        SerializeContent::serialize_content(page, writer)?;
-        history.iter().try_for_each(|listed| match listed {
-            Listed::Version(version) => writer.content("Version", version),
+    writer.decl().map_err(s3s::S3Error::internal_error)?;
+    let written = writer.element_with_ns(root, s3_http::xml::NAMESPACE, |writer| {
+        page.serialize_content(writer)?;
+        entries.iter().try_for_each(|listed| match listed {
+            Listed::Object(object, details) => details.write("Contents", object, writer),
+            Listed::Version(version, details) => details.write("Version", version, writer),
             Listed::Marker(marker) => writer.content("DeleteMarker", marker),
         })
-    })?;
-    Ok(document)
+    });
+    written.map_err(s3s::S3Error::internal_error)?;
+    request.reply_document.get_or_init(|| document.into());
+    Ok(())
 }
 
 #[cfg(test)]

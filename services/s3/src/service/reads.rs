@@ -263,12 +263,17 @@ fn set_cache_headers(request: &Request, found: &Found) -> S3Result<()> {
 }
 
 fn set_headers(request: &Request, found: &Found, section: &Section) -> S3Result<()> {
-    let tags = found.version.attributes.extension.tags.len();
+    let tags = &found.version.attributes.extension.tags;
     let mut headers = stored_headers(request, found);
     headers.push(("accept-ranges", "bytes".to_owned()));
     headers.extend(found.version.attributes.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
     headers.extend(section.parts.map(|count| ("x-amz-mp-parts-count", count.to_string())));
-    headers.extend((tags > 0 && request.may("s3:GetObjectTagging")).then(|| ("x-amz-tagging-count", tags.to_string())));
+    if !tags.is_empty() && request.may("s3:GetObjectTagging") {
+        headers.push(("x-amz-tagging-count", tags.len().to_string()));
+        // MinIO's client asks for the tags in order to copy them.
+        let is_asked_for = request.head.headers.contains_key("x-amz-tagging-directive");
+        headers.extend(is_asked_for.then(|| ("x-amz-tagging", s3_http::tags::to_header(tags))));
+    }
     let status = found.version.replication_status(&found.key, found.bucket.replication().map_err(of_cluster)?);
     headers.extend(status.map(|status| ("x-amz-replication-status", status.to_owned())));
     // The stored headers would also describe the error document if a `response-*` value were invalid.
