@@ -38,6 +38,10 @@ impl PoolFlags {
     pub const POOL_SNAPSHOTS: Self = Self(1 << 14);
     /// The pool must not be removed.
     pub const NO_DELETE: Self = Self(1 << 4);
+    /// Neither an operator nor the autoscaler changes the number of PGs. Ceph's bit.
+    pub const NO_PG_CHANGE: Self = Self(1 << 5);
+    /// Neither an operator nor the protection goal changes `size` or `min_size`. Ceph's bit.
+    pub const NO_SIZE_CHANGE: Self = Self(1 << 6);
 }
 
 /// What an operator may set on a pool, by name; unknown names are refused by the monitors, kept by everyone else.

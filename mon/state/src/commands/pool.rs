@@ -11,7 +11,7 @@ use map::{
 };
 use protection::Stage;
 use serde_json::{Value, json};
-use types::{Error, Result, limits, parse_size};
+use types::{Error, Release, Result, limits, parse_size};
 use wire::CommandAnswer;
 
 use super::{
@@ -24,7 +24,10 @@ use crate::{
     planning::{
         autoscale::{self, Wishes},
         failure_domain::{self, Domain, Wish},
-        pools::{DEFAULT_RULE, aim_at_pg_num, blank, check_pgs_per_osd, remove, resize},
+        pools::{
+            DEFAULT_RULE, aim_at_pg_num, blank, check_pgs_may_change, check_pgs_per_osd, check_size_may_change, remove,
+            resize,
+        },
         view::{View, pool_by_name},
     },
 };
@@ -42,6 +45,8 @@ const SETTINGS: &[&str] = &[
     "crush_rule",
     "hashpspool",
     "nodelete",
+    "nopgchange",
+    "nosizechange",
     COMPRESSION_MODE,
     COMPRESSION_ALGORITHM,
     COMPRESSION_REQUIRED_RATIO,
@@ -59,7 +64,11 @@ const UNSET: &str = "unset";
 pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.text("pool");
     check_name(name)?;
-    if draft.map().pools.values().any(|pool| pool.name == name) {
+    if let Some(pool) = draft.map().pools.values().find(|pool| pool.name == name) {
+        let kind = if pool.erasure().is_some() { "erasure" } else { "replicated" };
+        if let Some(wanted) = arguments.text_if("pool_type").filter(|wanted| *wanted != kind) {
+            return Err(Error::invalid(format!("pool '{name}' has the type {kind}, and cannot change to {wanted}")));
+        }
         return Ok(answer_status(format!("pool '{name}' already exists")));
     }
     let settings = view.settings;
@@ -73,17 +82,23 @@ pub(super) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let options: PoolOptions = mode.into_iter().collect();
     let pool = Pool { pgp_num, options, ..blank(draft.map(), name, size, pg_num) };
     let is_erasure = arguments.text_if("pool_type") == Some("erasure");
-    let prepare = if is_erasure { erasure_pools::prepare } else { with_replicated_rule };
-    let pool = Arc::new(prepare(draft, pool, arguments)?);
+    let pool = Arc::new(match is_erasure {
+        true => erasure_pools::prepare(draft, pool, arguments)?,
+        false => with_replicated_rule(view, draft, pool, arguments)?,
+    });
     check_pgs_per_osd(settings, draft.map(), u64::from(pg_num) * u64::from(pool.size))?;
     draft.change(Change::PoolSet(Arc::clone(&pool)))?;
     let notes = if is_erasure { erasure_pools::review(draft.map(), &pool, arguments)? } else { String::new() };
     Ok(answer_status(format!("pool '{name}' created{notes}")))
 }
 
-fn with_replicated_rule(draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<Pool> {
+fn with_replicated_rule(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Arguments) -> Result<Pool> {
     // Ceph: for a replicated pool the word behind the type is the rule.
     let rule_name = arguments.text_if("rule").or_else(|| arguments.text_if("erasure_code_profile"));
+    let has_size = arguments.small_integer_if("size").is_some();
+    if rule_name.is_none() && crate::planning::planner::place_new_pool(view, draft, &mut pool, has_size)? {
+        return Ok(pool);
+    }
     pool.crush_rule = match (rule_name, failure_domain::of_new_pool(draft.map(), pool.size)) {
         (Some(rule), _) => rule_by_name(draft.map(), rule)?,
         (None, Domain::Host) => DEFAULT_RULE,
@@ -187,12 +202,18 @@ fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
         },
         "hashpspool" => json!(pool.flags.contains(PoolFlags::HASHPSPOOL)),
         "nodelete" => json!(pool.flags.contains(PoolFlags::NO_DELETE)),
+        "nopgchange" => json!(pool.flags.contains(PoolFlags::NO_PG_CHANGE)),
+        "nosizechange" => json!(pool.flags.contains(PoolFlags::NO_SIZE_CHANGE)),
         _ => {
             let mut compression = PoolCompression::of(&pool.options).values().into_iter();
             let value = compression.find(|(option, _)| *option == name).map(|(_, value)| value);
             json!(value.or_else(|| Wishes::of_pool(pool).value(name))?)
         }
     })
+}
+
+fn set_flag(pool: &mut Pool, flag: PoolFlags, is_set: bool) {
+    pool.flags = if is_set { pool.flags.with(flag) } else { pool.flags.without(flag) };
 }
 
 fn erasure_settings() -> impl Iterator<Item = &'static str> {
@@ -237,6 +258,7 @@ pub(crate) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         }
         "size" => return set_size(view, draft, pool, arguments),
         "min_size" => {
+            check_size_may_change(&pool)?;
             pool.set_write_min_size(number(name, value, pool.data_shards(), pool.size)?);
             if is_erasure && pool.write_min_size() == pool.data_shards() {
                 note = "; writes are now accepted without redundancy, so one more failure can lose them";
@@ -258,12 +280,18 @@ pub(crate) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
             }
             pool.options.insert(name.to_owned(), wish.name().to_owned());
         }
-        "nodelete" => {
-            let flag = PoolFlags::NO_DELETE;
-            pool.flags = if switch(name, value)? { pool.flags.with(flag) } else { pool.flags.without(flag) };
+        "nodelete" => set_flag(&mut pool, PoolFlags::NO_DELETE, switch(name, value)?),
+        // An older leader would ignore these.
+        "nopgchange" | "nosizechange" if !draft.map().daemons_support(Release::SEVENTH) => {
+            return Err(Error::invalid(format!(
+                "{name} needs require_osd_release 7; upgrade all daemons and run `ika osd require-osd-release`"
+            )));
         }
+        "nopgchange" => set_flag(&mut pool, PoolFlags::NO_PG_CHANGE, switch(name, value)?),
+        "nosizechange" => set_flag(&mut pool, PoolFlags::NO_SIZE_CHANGE, switch(name, value)?),
         "pg_num" => return set_pg_num(view, draft, pool, arguments),
         "pgp_num" => {
+            check_pgs_may_change(&pool)?;
             let (wanted, most) = (number(name, value, 1, limits::POOL_PG_NUM_MAX)?, pool.pg_num_target());
             if wanted > most {
                 return Err(Error::invalid(format!(

@@ -35,7 +35,7 @@ pub(crate) const DEFAULT_RULE: u32 = 0;
 const OBJECT_HASH_RJENKINS: u32 = 2;
 
 /// Ceph: min_size is size - size / 2 unless it is set.
-fn min_size_of(size: u32) -> u32 {
+pub(crate) fn min_size_of(size: u32) -> u32 {
     size - size / 2
 }
 
@@ -91,8 +91,24 @@ pub(crate) fn remove(view: &View<'_>, draft: &mut Draft, pool: &Pool) -> Result<
     remove_rule(draft, pool)
 }
 
+fn check_unset(pool: &Pool, flag: PoolFlags, name: &str) -> Result<()> {
+    if pool.flags.contains(flag) {
+        return Err(Error::denied(format!("pool '{}' has {name} set; unset it first", pool.name)));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_pgs_may_change(pool: &Pool) -> Result<()> {
+    check_unset(pool, PoolFlags::NO_PG_CHANGE, "nopgchange")
+}
+
+pub(crate) fn check_size_may_change(pool: &Pool) -> Result<()> {
+    check_unset(pool, PoolFlags::NO_SIZE_CHANGE, "nosizechange")
+}
+
 /// Sets what the pool's numbers are to become, if its devices can bear it.
 pub(crate) fn aim_at_pg_num(settings: &Settings, map: &ClusterMap, pool: &mut Pool, wanted: u32) -> Result<()> {
+    check_pgs_may_change(pool)?;
     let more = u64::from(wanted.saturating_sub(pool.pg_num_target())) * u64::from(pool.size);
     if more > 0 {
         check_pgs_per_osd(settings, map, more)?;
@@ -107,6 +123,7 @@ pub(crate) fn aim_at_pg_num(settings: &Settings, map: &ClusterMap, pool: &mut Po
 
 /// Stores a replicated pool with another size, and the `min_size` that follows from it.
 pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, mut pool: Pool, size: u32) -> Result<()> {
+    check_size_may_change(&pool)?;
     if size > pool.size {
         let more = u64::from(pool.pg_num) * u64::from(size - pool.size);
         check_pgs_per_osd(view.settings, draft.map(), more)?;

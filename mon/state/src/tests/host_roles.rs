@@ -20,7 +20,7 @@ pub(super) fn allowed(rig: &mut Rig, sender: &EntityName, line: &str) -> Command
 }
 
 #[track_caller]
-fn refused(rig: &mut Rig, sender: &EntityName, line: &str, kind: ErrorKind) -> String {
+pub(super) fn refused(rig: &mut Rig, sender: &EntityName, line: &str, kind: ErrorKind) -> String {
     match ask(rig, sender, line) {
         ControlReply::Failed(error) if error.kind == kind => error.message,
         other => panic!("`{line}` of {sender}: {other:?}"),
@@ -32,7 +32,7 @@ pub(super) fn token(rig: &mut Rig, options: &str) -> EntityName {
     serde_json::from_slice::<Value>(&answer.output).unwrap()["entity"].as_str().unwrap().parse().unwrap()
 }
 
-fn cluster(gate: Release) -> Rig {
+pub(super) fn cluster(gate: Release) -> Rig {
     let mut founding = founding(&[1, 2, 3], &[1, 2, 3]);
     founding.map.require_osd_release = gate.0;
     let mut rig = Rig::with(founding);
