@@ -24,8 +24,13 @@ pub fn verdict_errno(words: &[&str], output: &[u8]) -> u8 {
 
 /// Formats the JSON output of the command `words` as plain text. Output of an unexpected shape is shown as JSON.
 pub fn plain(words: &[&str], status: &str, value: &Value) -> String {
-    // librados calls this. Programs for Ceph search the lines of `osd dump`, while `ika osd dump` prints JSON.
-    let text = if words == ["osd", "dump"] { osd_lists::dump(value) } else { text(words, status, value) };
+    // librados calls this. Programs for Ceph read the lines of these dumps, which `ika` prints in its own form.
+    let text = match words {
+        ["osd", "dump"] => osd_lists::dump(value),
+        ["pg", "dump"] | ["pg", "dump", "all"] => Ok(pg::ceph_dump(&value["pg_map"])),
+        ["pg", "dump", "pgs"] => Ok(pg::ceph_dump(value)),
+        _ => text(words, status, value),
+    };
     text.unwrap_or_else(|_| general(value))
 }
 

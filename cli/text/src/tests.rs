@@ -92,7 +92,10 @@ fn tables_and_general_answers() {
         { "pgid": "1.0", "state": "active+clean", "up": [0, 1, 2], "up_primary": 0, "acting": [0, 1, 2],
           "acting_primary": 0 },
     ] } });
-    let text = plain(&["pg", "dump"], "", &dump);
+    let of_ceph = plain(&["pg", "dump"], "", &dump);
+    let row: Vec<&str> = of_ceph.lines().last().unwrap().split_whitespace().collect();
+    assert_eq!([row[0], row[12], row[16], row[18], row[19]], ["1.0", "active+clean", "[0,1,2]", "[0,1,2]", "0"]);
+    let text = crate::text(&["pg", "dump"], "", &dump).unwrap();
     assert!(text.ends_with("active+clean  [0,1,2]p0  [0,1,2]p0\n"), "{text}");
 
     assert_eq!(plain(&["osd", "pool", "ls"], "", &json!(["demo", "other"])), "demo\nother\n");

@@ -92,14 +92,16 @@ impl AdminDesk {
     /// `Invalid` for words that are not declared; whatever the daemon says.
     pub fn answer(&self, line: &str) -> Result<Value> {
         let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
-        if line == "help" {
-            return Ok(self.help());
+        let counters = |leaf| Ok(numbers(&self.answer("perf dump")?, leaf).unwrap_or_else(|| json!({})));
+        match line.as_str() {
+            "help" => Ok(self.help()),
+            "get_command_descriptions" => Ok(command_descriptions(&self.help())),
+            // Ceph: collectd asks by number for the protocol's version, the counters and their types; 2 is a gauge.
+            "0" => Ok(json!(2)),
+            "1" => counters(Value::clone),
+            "2" => counters(|_| json!({ "type": 2 })),
+            _ => self.find(&line).and_then(|(answer, argument)| answer(&argument)),
         }
-        if line == "get_command_descriptions" {
-            return Ok(command_descriptions(&self.help()));
-        }
-        let (answer, argument) = self.find(&line)?;
-        answer(&argument)
     }
 
     /// The declared question with the most words that the line begins with, and what stands behind them.
@@ -144,6 +146,13 @@ impl Question {
     fn spellings(&self) -> impl Iterator<Item = &'static str> {
         std::iter::once(self.words).chain(self.also.iter().copied())
     }
+}
+
+/// The objects that lead to numbers, with `leaf` applied to each number.
+fn numbers(value: &Value, leaf: fn(&Value) -> Value) -> Option<Value> {
+    let Value::Object(members) = value else { return value.is_number().then(|| leaf(value)) };
+    let kept: Map<_, _> = members.iter().filter_map(|(key, it)| Some((key.clone(), numbers(it, leaf)?))).collect();
+    (!kept.is_empty()).then_some(kept.into())
 }
 
 fn process() -> Result<Value> {
@@ -200,6 +209,14 @@ mod tests {
             let error = desk.answer(line).unwrap_err();
             assert!(error.message.contains(sentence), "{line}: {error}");
         }
+    }
+
+    #[test]
+    fn collectd_gets_a_version_and_a_schema_that_describes_the_counters() {
+        let (desk, question) = (desk(), Question { words: "perf dump", also: &[], argument: "", help: "…" });
+        desk.declare(question, |_| Ok(json!({ "osd": { "ops": 7, "state": "up" }, "names": { "all": [1] } })));
+        let expected = [json!(2), json!({ "osd": { "ops": 7 } }), json!({ "osd": { "ops": { "type": 2 } } })];
+        assert_eq!(["0", "1", "2"].map(|request| desk.answer(request).unwrap()), expected);
     }
 
     #[test]
