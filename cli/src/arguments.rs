@@ -1,28 +1,29 @@
-//! The command line: what every command takes, and the families of commands.
+//! The commands that clap parses, and the families of the monitors' commands.
 //!
-//! Commands of the monitors are words that their own table validates, so that new commands need no new client; here only
-//! their families are named. `words` tells them from the others, which are declared in `object` and `s3`.
+//! The monitors' own table validates their commands, so that new commands need no new client.
 
 mod object;
 pub(crate) mod s3;
 pub(crate) mod s3_storage;
-mod values;
+pub(crate) mod values;
 mod words;
 
-use std::{path::PathBuf, time::Duration};
+use clap::{Arg, CommandFactory, Parser, Subcommand, ValueEnum};
 
-use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
-use types::EntityName;
-
-use crate::image::ImageArguments;
+use crate::{
+    Connection, Declare,
+    Effect::{Creates, Reads},
+    Runner::Client,
+    image::ImageArguments,
+    rows,
+};
 
 pub(crate) use object::{
     BenchArguments, BenchMode, LoadGenArguments, LockCommand, LockKindArgument, ObjectArguments, ObjectCommand,
 };
 pub(crate) use s3::{S3Arguments, S3BucketCommand, S3Command, S3KeyArguments, S3KeyCommand, S3UserCommand};
-use values::{parse_entity, parse_seconds};
 pub use values::{parse_rate, parse_size};
-pub(crate) use words::{Meaning, MonitorCommand, understand};
+pub(crate) use words::{WordOptions, Words};
 
 const AFTER_HELP: &str = "\
 Monitor commands are sent to the cluster unchanged: `ika osd pool create demo`, `ika osd out 3`, …
@@ -33,40 +34,41 @@ Exit codes: 0 success, 1 failure or differences found, 2 invalid usage, 3 not fo
 condition not met, 5 permission denied, 6 full, 7 timed out, 8 damaged data.
 Yes/no commands such as `osd safe-to-destroy` use Ceph's codes: 0 yes, 16 no, 11 not known yet, 2 not found.";
 
-const AFTER_OBJECT_HELP: &str = "\
-Scrub results: `list-inconsistent-pg POOL` lists inconsistent PGs, `list-inconsistent-obj PGID` lists their objects.";
+/// The first words of the monitors' commands.
+const FAMILIES: &[(&str, &str)] = &[
+    ("status", "Show a summary of the cluster"),
+    ("health", "Show failing health checks: `health`, `health detail`"),
+    ("why", "Diagnose problems and suggest fixes: `why`, `why slow`, `why osd 3`, `why pg 3.1f`, …"),
+    ("df", "Show the space usage of the cluster and its pools"),
+    ("osd", "Manage OSDs and pools: `osd tree`, `osd df`, `osd out 3`, `osd pool create demo`, `osd verify`, …"),
+    ("pg", "Manage placement groups (PGs): `pg stat`, `pg dump`, `pg scrub 3.1f`, `pg query 3.1f`, …"),
+    ("mon", "Manage monitors: `mon stat`, `mon dump`"),
+    ("mgr", "Manage managers: `mgr stat`, `mgr dump`, `mgr fail`"),
+    ("balancer", "Even out bytes and primaries across OSDs: `balancer status`, `balancer on`, …"),
+    ("what-if", "Predict the effect of a failure or removal: `what-if fail osd.3 host7`, `what-if remove rack2`"),
+    ("durability", "Show the fewest failures that would lose data, and the yearly risk"),
+    ("forecast", "Show the days until each pool is full"),
+    ("top", "Show the busiest clients, pools, images and buckets"),
+    ("tell", "Run an admin socket command on any daemon: `tell osd.3 ops`, `tell 'osd.*' perf dump`"),
+    ("log", "Show the cluster log: `log last`"),
+    ("auth", "Manage keys and capabilities: `auth ls`, `auth get-or-create client.x mon 'allow r'`, …"),
+    ("config", "Manage settings: `config dump`, `config set osd.3 log_level debug`, `config help NAME`, …"),
+    ("config-key", "Manage the monitors' key-value store: `config-key set`, …"),
+    ("mds", "Manage metadata servers: `mds stat`, `mds fail a`"),
+    ("nfs", "Manage NFS exports: `nfs export create cephfs main /home home`, `nfs export ls main`, …"),
+];
+
+/// These require `x` only for certain keys or entries, and their other replies name users and hosts.
+pub(crate) const PRIVATE_FAMILIES: [&str; 6] = ["config-key", "log", "report", "crash", "tell", "why"];
 
 /// The whole command line.
 #[derive(Debug, Parser)]
 #[command(name = "ika", version, about = "A distributed object and block storage system", after_help = AFTER_HELP)]
 pub(crate) struct Arguments {
     #[command(flatten)]
-    pub global: GlobalOptions,
+    pub connection: Connection,
     #[command(subcommand)]
     pub command: Command,
-}
-
-/// What every command takes, in any place.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub(crate) struct GlobalOptions {
-    /// Use this configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
-    #[arg(long, global = true, value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]
-    #[arg(long = "name", short = 'n', global = true, value_name = "ENTITY", value_parser = parse_entity)]
-    pub entity: Option<EntityName>,
-    /// Authenticate as client.ID
-    #[arg(long = "id", global = true, value_name = "ID")]
-    pub entity_id: Option<String>,
-    /// Use this keyring [default: NAME.keyring next to the configuration file]
-    #[arg(long = "keyring", short = 'k', global = true, value_name = "FILE")]
-    pub entity_keyring: Option<PathBuf>,
-    /// Set the format of output and errors
-    #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
-    pub format: Format,
-    /// Fail after this time, such as 30 or 5m, instead of waiting for the cluster
-    #[arg(long, global = true, value_name = "SECONDS", value_parser = parse_seconds)]
-    pub timeout: Option<Duration>,
 }
 
 /// How data and errors are shown.
@@ -88,76 +90,28 @@ impl Format {
     }
 }
 
-/// Words of a monitor command.
-#[derive(Debug, Args)]
-pub(crate) struct Words {
-    /// The subcommand and its arguments; `--help` lists them
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
-    pub words: Vec<String>,
-}
-
 /// What can be asked.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Show a summary of the cluster
-    Status(Words),
-    /// Show failing health checks: `health`, `health detail`
-    Health(Words),
-    /// Diagnose problems and suggest fixes: `why`, `why slow`, `why osd 3`, `why pg 3.1f`, `why object demo/name`, …
-    Why(Words),
     /// List the S3 keys, images and files that damaged or lost objects and PGs affect
+    #[command(runner = Client, effect = Reads, changes_with = ["forget_lost"])]
     Affected(crate::affected::AffectedArguments),
-    /// Show the space usage of the cluster and its pools
-    Df(Words),
-    /// Manage OSDs and pools: `osd tree`, `osd df`, `osd out 3`, `osd pool create demo`, `osd verify`, …
-    Osd(Words),
-    /// Manage placement groups (PGs): `pg stat`, `pg dump`, `pg scrub 3.1f`, `pg repair 3.1f`, `pg query 3.1f`, …
-    Pg(Words),
-    /// Manage monitors: `mon stat`, `mon dump`
-    Mon(Words),
-    /// Manage managers: `mgr stat`, `mgr dump`, `mgr fail`
-    Mgr(Words),
-    /// Even out bytes and primaries across OSDs: `balancer status`, `balancer on`, `balancer off`, `balancer eval`
-    Balancer(Words),
-    /// Predict the effect of a failure or removal: `what-if fail osd.3 host7`, `what-if remove rack2`
-    WhatIf(Words),
-    /// Show the fewest failures that would lose data, and the yearly risk
-    Durability(Words),
-    /// Show the days until each pool is full
-    Forecast(Words),
-    /// Show the busiest clients, pools, images and buckets
-    Top(Words),
-    /// Run an admin socket command on any daemon: `tell osd.3 ops`, `tell 'osd.*' perf dump`
-    Tell(Words),
-    /// Show the cluster log: `log last`
-    Log(Words),
-    /// Show a summary of the cluster, then follow the cluster log; same as `ika -w`
-    Watch,
-    /// Manage keys and capabilities: `auth ls`, `auth get-or-create client.x mon 'allow r' osd 'allow rw pool=data'`, …
-    Auth(Words),
-    /// Manage settings: `config dump`, `config set osd.3 log_level debug`, `config help NAME`, `config log`, …
-    Config(Words),
-    /// Manage the monitors' key-value store: `config-key set`, …
-    ConfigKey(Words),
-    /// Query a local daemon through its admin socket: `daemon osd.0 ops`, `daemon mon.a status`, `daemon osd.0 help`, …
-    Daemon(Words),
+    #[command(subcommand)]
+    Osd(OsdCommand),
     /// Read, write and manage the objects of a pool
-    #[command(after_help = AFTER_OBJECT_HELP)]
+    #[command(runner = Client, visible_alias = "rados")]
     Object(ObjectArguments),
     /// Manage block images: `image create demo/disk --size 10G`, `image snap create demo/disk@monday`, …
-    #[command(visible_alias = "rbd")]
+    #[command(runner = Client, visible_alias = "rbd")]
     Image(Box<ImageArguments>),
     /// Manage file systems: `fs volume create home`, `fs subvolume create home alice`, `fs status`, `fs check home`, …
     #[command(subcommand)]
     Fs(crate::fs::FsCommand),
-    /// Manage metadata servers: `mds stat`, `mds fail a`
-    Mds(Words),
-    /// Manage NFS exports: `nfs export create cephfs main /home home`, `nfs export ls main`, …
-    Nfs(Words),
     /// Manage the S3 gateway: `s3 env`, `s3 user create ada`, `s3 bucket ls`, …
+    #[command(runner = Client)]
     S3(S3Arguments),
     /// Manage the dashboard: `dashboard url`, `dashboard password`, `dashboard user create ada --role admin`, …
-    #[command(subcommand)]
+    #[command(subcommand, runner = Client)]
     Dashboard(DashboardCommand),
 }
 
@@ -165,6 +119,7 @@ pub(crate) enum Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum DashboardCommand {
     /// Show the URL of the active manager's dashboard
+    #[command(effect = Reads)]
     Url,
     /// Manage named users and their roles
     #[command(subcommand)]
@@ -184,8 +139,10 @@ pub(crate) enum DashboardCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum DashboardUserCommand {
     /// List the users and their roles
+    #[command(effect = Reads)]
     Ls,
     /// Create a user, and print a generated password
+    #[command(effect = Creates)]
     Create {
         /// The name to sign in with
         user: String,
@@ -210,20 +167,27 @@ pub(crate) enum DashboardUserCommand {
     },
 }
 
-/// `ika osd verify`
-#[derive(Debug, Parser)]
-#[command(name = "ika osd verify", about = "Compare the replicas of every placement group, by digest")]
-pub(crate) struct VerifyArguments {
-    #[command(flatten)]
-    pub global: GlobalOptions,
-    /// Verify only this pool
-    pub pool: Option<String>,
+#[derive(Debug, Subcommand)]
+pub(crate) enum OsdCommand {
+    /// Compare the replicas of every placement group, by digest
+    #[command(runner = Client, effect = Reads)]
+    Verify {
+        /// Verify only this pool
+        pool: Option<String>,
+    },
 }
 
-/// The operators' command line, for help pages and completions.
+/// The commands of this crate, and the families of the monitors' commands.
+pub fn tree() -> clap::Command {
+    let all = FAMILIES.iter().fold(Arguments::command(), |all, (name, about)| all.at(name, |it| it.about(about)));
+    rows::declared().fold(all, |all, row| all.at(row.words, |command| row.declare(command)))
+}
+
+/// The operators' command line, for help pages and completions. A family of monitor commands takes any words.
 pub fn command() -> clap::Command {
-    let verify = VerifyArguments::command().name("verify");
-    Arguments::command().mut_subcommand("osd", |osd| osd.subcommand(verify))
+    let words = || Arg::new("words").value_name("ARGS").num_args(1..).trailing_var_arg(true).allow_hyphen_values(true);
+    let open = |family: clap::Command| family.subcommand_required(false).arg(words());
+    FAMILIES.iter().fold(tree(), |all, (name, _)| all.at(name, open))
 }
 
 #[cfg(test)]
@@ -236,8 +200,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Arguments::command().debug_assert();
-        VerifyArguments::command().debug_assert();
+        command().debug_assert();
     }
 
     #[test]

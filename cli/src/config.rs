@@ -12,13 +12,13 @@ mod host;
 use std::time::Duration;
 
 use cli_text::figures::{Side::Left, table};
-use client::{Cluster, CommandReply, Config, Error, Result};
+use client::{CommandReply, Config, Error, Result};
 use map::{DeclaredOption, OptionScope, Takes};
 use replies::config::OptionHelp;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{arguments::MonitorCommand, console::Console, run::config_of, s3_storage::changed_options};
+use crate::{call::Call, console::Console, monitor, s3_storage};
 use host::HostOption;
 pub use host::HostSettings;
 
@@ -56,17 +56,22 @@ impl Description {
     }
 }
 
-/// Executes the `config` commands that need no monitor. Returns `None` for all other commands.
-pub(crate) fn run_locally(
-    command: &MonitorCommand,
-    host: Option<&dyn HostSettings>,
-    console: Console,
-) -> Option<Result<()>> {
-    let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-    let ["config", verb, arguments @ ..] = words.as_slice() else { return None };
-    if command.help || command.output.is_some() {
-        return None;
+/// Runs `ika config`.
+pub(crate) async fn run(call: &Call<'_>) -> Result<()> {
+    if let Some(outcome) = run_locally(call) {
+        return outcome;
     }
+    let reply = match Box::pin(s3_storage::configure(call.cluster().await?, &call.words)).await? {
+        Some(reply) => reply,
+        None => monitor::send(call).await?,
+    };
+    monitor::print(call, &complete(call, reply).await?).await
+}
+
+/// Executes the `config` commands that need no monitor. Returns `None` for all other commands.
+fn run_locally(call: &Call<'_>) -> Option<Result<()>> {
+    let (connection, host, console) = (&call.options.connection, call.program.host, call.console);
+    let ([_, verb, arguments @ ..], None) = (&call.words[..], &call.options.output) else { return None };
     let options = HostOption::all(host);
     let all = || DeclaredOption::all().map(Description::of).chain(options.iter().map(HostOption::describe));
     match (*verb, arguments) {
@@ -74,9 +79,9 @@ pub(crate) fn run_locally(
         ("help", [name]) if !name.starts_with('-') => {
             let wanted = name.replace(['-', ' '], "_");
             match all().find(|option| option.help.name == wanted) {
-                Some(option) => Some(show(&words, &json!(option), console)),
+                Some(option) => Some(show(&call.words, &json!(option), console)),
                 // The monitors suggest a name, and those of a later release may know this one.
-                None if Config::find(command.global.config.as_deref()).is_ok() => None,
+                None if Config::find(connection.config.as_deref()).is_ok() => None,
                 None => {
                     Some(Err(Error::invalid(format!("unknown option `{name}`; `ika config help` lists the options"))))
                 }
@@ -89,7 +94,7 @@ pub(crate) fn run_locally(
             }
             let host = host?;
             let run = |config: Config| host::execute(host, &options, &config.folder, [*verb, *target], rest, console);
-            Some(config_of(&command.global).and_then(run))
+            Some(connection.load_config().and_then(run))
         }
         _ => None,
     }
@@ -110,26 +115,17 @@ fn list(options: &[Description], console: Console) -> Result<()> {
 
 /// Adds the settings of S3 and of this host to the reply to `config ls` or `config dump`. A source that cannot be read
 /// gets a warning.
-pub(crate) async fn complete(
-    cluster: &Cluster,
-    command: &MonitorCommand,
-    host: Option<&dyn HostSettings>,
-    reply: CommandReply,
-    console: Console,
-) -> Result<CommandReply> {
-    // The monitors do not know that a server adds this role by itself.
-    if let (Some((created, _)), Some(host)) = (reply.status.split_once("; no metadata server runs yet"), host)
-        && host.starts_mds(&config_of(&command.global)?.folder)
-    {
-        return Ok(CommandReply { status: created.to_owned(), ..reply });
-    }
+async fn complete(call: &Call<'_>, reply: CommandReply) -> Result<CommandReply> {
+    let (cluster, host, console) = (call.cluster().await?, call.program.host, call.console);
     let mut more: Vec<Value> = Vec::new();
-    if command.words == ["config", "ls"] {
+    if call.words == ["config", "ls"] {
         more.extend(HostOption::all(host).iter().map(|option| json!(option.name)));
-    } else if command.words == ["config", "dump"] {
+    } else if call.words == ["config", "dump"] {
         let late = |_| Error::retry("its pools do not reply");
-        let of_s3 = tokio::time::timeout(S3_WAIT_MAX, changed_options(cluster)).await.map_err(late).flatten();
-        let of_host = host.map_or(Ok(Vec::new()), |host| host::settings(host, &config_of(&command.global)?.folder));
+        let of_s3 =
+            tokio::time::timeout(S3_WAIT_MAX, s3_storage::changed_options(cluster)).await.map_err(late).flatten();
+        let of_host =
+            host.map_or(Ok(Vec::new()), |host| host::settings(host, &call.options.connection.load_config()?.folder));
         for (source, settings) in [("S3", of_s3), ("this host", of_host)] {
             match settings {
                 Ok(settings) => more.extend(settings.iter().map(|setting| json!(setting))),

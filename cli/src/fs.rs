@@ -13,12 +13,16 @@ use serde_json::{Value, json};
 use tokio::time::interval;
 
 use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+    Runner::Client,
+    call::Call,
     console::Console,
     figures::{
         Side::{Left, Right},
         table, time,
     },
-    monitor::describe_commands,
+    monitor::{self, describe_commands},
 };
 
 /// How long a snapshot command waits for the monitors to learn of its change, and how often it checks.
@@ -28,6 +32,7 @@ const REPORT_POLL: Duration = Duration::from_millis(50);
 #[derive(Debug, Subcommand)]
 pub(crate) enum FsCommand {
     /// Verify the metadata and snapshots of a file system or of one subvolume, and list files with lost data
+    #[command(effect = Reads, runner = Client, changes_with = ["repair"])]
     Check {
         /// The file system
         vol_name: String,
@@ -38,7 +43,7 @@ pub(crate) enum FsCommand {
         repair: bool,
     },
     /// List or evict the clients of a file system
-    #[command(subcommand)]
+    #[command(subcommand, runner = Client)]
     Client(ClientCommand),
     /// Manage subvolumes, which have their own quota, snapshots and access rights
     #[command(subcommand)]
@@ -48,6 +53,7 @@ pub(crate) enum FsCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientCommand {
     /// List the sessions of a file system; a mount has one for each volume that it uses
+    #[command(effect = Reads)]
     Ls {
         /// The file system
         vol_name: String,
@@ -66,17 +72,20 @@ pub(crate) enum ClientCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum SubvolumeCommand {
     /// Manage the snapshots of a subvolume; they appear in its directory `.snap`
-    #[command(subcommand)]
+    #[command(subcommand, runner = Client)]
     Snapshot(SnapshotCommand),
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Take a snapshot
+    #[command(effect = Creates)]
     Create(NamedSnapshot),
     /// List the snapshots
+    #[command(effect = Reads)]
     Ls(Subvolume),
     /// Show when a snapshot was taken
+    #[command(effect = Reads)]
     Info(NamedSnapshot),
     /// Remove a snapshot
     Rm {
@@ -288,7 +297,12 @@ async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console
 }
 
 /// Runs `fs subvolume rm`. If only the snapshots of backups keep the subvolume, this removes them first.
-pub(crate) async fn remove_subvolume(cluster: &Cluster, words: &[&str], console: Console) -> Result<CommandReply> {
+pub(crate) async fn remove_subvolume(call: &Call<'_>) -> Result<()> {
+    let removal = remove_with_backup_snapshots(call.cluster().await?, &call.words, call.console);
+    monitor::print(call, &call.console.wait_for("the metadata server", removal).await?).await
+}
+
+async fn remove_with_backup_snapshots(cluster: &Cluster, words: &[&str], console: Console) -> Result<CommandReply> {
     let refusal = match cluster.command_line(words, "").await {
         Err(error) if error.code() == Some(ErrorCode::NotEmpty) => error,
         outcome => return outcome,
@@ -310,6 +324,17 @@ pub(crate) async fn remove_subvolume(cluster: &Cluster, words: &[&str], console:
     };
     in_volume(cluster, file_system, Some(subvolume.as_str()), clear).await?;
     cluster.command_line(words, "").await
+}
+
+/// Creates a file system. The monitors do not know that a server starts a metadata server by itself.
+pub(crate) async fn create(call: &Call<'_>) -> Result<()> {
+    let mut reply = monitor::send(call).await?;
+    if let (Some(end), Some(host)) = (reply.status.find("; no metadata server runs yet"), call.program.host)
+        && host.starts_mds(&call.options.connection.load_config()?.folder)
+    {
+        reply.status.truncate(end);
+    }
+    monitor::print(call, &reply).await
 }
 
 /// Waits until the monitors know the number of snapshots, by which they accept or refuse a following `subvolume rm`.

@@ -2,7 +2,6 @@
 
 mod arguments;
 mod bench;
-mod ceph_options;
 mod devices;
 mod groups;
 mod inspect;
@@ -19,32 +18,31 @@ mod trash;
 
 use std::time::Duration;
 
-pub(crate) use arguments::ImageArguments;
 use arguments::ImageCommand;
-pub(crate) use ceph_options::with_named_arguments;
+pub(crate) use arguments::{ImageArguments, with_named_arguments};
 use client::{Error, Result};
 use devices::DeviceCommand;
 use session::Session;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::{arguments::GlobalOptions, console::Console};
+use crate::{Connection, console::Console};
 
 /// Time to close images and remove incomplete ones after an interrupt.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs a command. Whatever the outcome, SIGINT and SIGTERM included, its images are closed and their locks released.
-pub(crate) async fn carry_out(global: &GlobalOptions, arguments: ImageArguments, console: Console) -> Result<()> {
+pub(crate) async fn carry_out(connection: &Connection, arguments: ImageArguments, console: Console) -> Result<()> {
     if let ImageCommand::MergeDiff(options) = &arguments.command {
         return transfer::merge(options).await;
     }
     let waits_for_quorum =
         arguments.command.is_service() || matches!(arguments.command, ImageCommand::Device(DeviceCommand::Map(_)));
-    let (cluster, defaults) = match arguments.ceph.settings(global)? {
-        Some(settings) => {
-            ceph_options::connect(&settings, global).await.inspect(|(cluster, _)| console.report_waits(cluster))?
+    let (cluster, defaults) = match arguments.ceph.connect(connection).await? {
+        Some(connected) => connected,
+        None if waits_for_quorum => {
+            (connection.wait_for(&connection.load_config()?).await?, block::Defaults::default())
         }
-        None if waits_for_quorum => (crate::run::connect(global).await?, block::Defaults::default()),
-        None => (crate::run::connect_or_give_up(global).await?, block::Defaults::default()),
+        None => (connection.connect().await?, block::Defaults::default()),
     };
     let listen = |kind| signal(kind).map_err(|error| Error::internal(format!("cannot listen for signals: {error}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);

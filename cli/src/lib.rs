@@ -23,12 +23,13 @@
 
 mod affected;
 mod arguments;
+mod call;
 mod config;
 mod config_search;
+mod connection;
 mod console;
 mod daemon;
 mod dashboard;
-mod dependent_images;
 mod files;
 mod fs;
 mod image;
@@ -41,11 +42,13 @@ mod placement_tools;
 mod progress;
 mod protection_goal;
 mod quorum;
+mod rows;
 mod run;
 mod s3_gateway;
 mod s3_move;
 mod s3_storage;
 mod s3_unreferenced;
+mod tree;
 mod verify;
 mod waiting;
 
@@ -59,10 +62,16 @@ pub use config::HostSettings;
 pub use config_search::load_config_with_warnings;
 pub use config_search::{ConfigFallback, find_config, load_config, set_config_fallback};
 pub use console::{Console, exit_code, shell_quote, shell_word};
-pub use monitor::KEY_COMMANDS;
 pub use offline::{ArgumentCheck, CommandTree, unknown_command};
-pub use placement_group::COMMANDS as COMMANDS_OF_GROUPS;
 pub use placement_tools::PlacementTool;
 pub use progress::{Progress, Unit};
 pub use quorum::unless_quorum_is_lost;
+pub use rows::{COMMANDS_OF_GROUPS, KEY_COMMANDS};
 pub use run::{run, run_with_checks, run_with_commands, run_with_host_settings, start_log};
+#[doc(hidden)]
+pub use {
+    arguments::tree,
+    connection::{Connection, StopCheck, set_stop_check},
+    run::run_line,
+    tree::{CommandLine, Declare, Effect, Runner},
+};

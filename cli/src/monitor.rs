@@ -3,7 +3,7 @@
 //! The answer is JSON with Ceph's field names. With `--format json` it is passed on as it is; otherwise `cli_text`
 //! formats it.
 
-mod auth;
+pub(crate) mod auth;
 mod log;
 #[cfg(test)]
 mod tests;
@@ -23,119 +23,71 @@ use client::{Cluster, CommandArguments, CommandReply, Error, ErrorKind, Result};
 use replies::commands::{Description, find};
 use serde_json::Value;
 
-use crate::{
-    arguments::MonitorCommand,
-    config::{self, HostSettings},
-    console::Console,
-    dependent_images,
-    offline::{self, CommandTree},
-    protection_goal,
-};
+use crate::{call::Call, console::Console, offline, s3_gateway};
 
 pub(crate) use log::watch;
 
-/// The `auth` commands that this program carries out in several steps, with their help texts.
-pub const KEY_COMMANDS: &[(&str, &str)] = &[
-    ("auth migrate", "Give every daemon its own key, and replace the cluster key and the key of client.admin"),
-    ("auth rotate-cluster-key", "Replace the key that the monitors share"),
-];
-
-/// Executes a monitor command and prints its reply.
-pub(crate) async fn carry_out(
-    cluster: &Cluster,
-    command: &MonitorCommand,
-    commands: Option<CommandTree>,
-    host: Option<&dyn HostSettings>,
-    console: Console,
-) -> Result<ExitCode> {
-    let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-    if let Some((name, text)) = KEY_COMMANDS.iter().find(|(name, _)| words == name.split(' ').collect::<Vec<_>>()) {
-        match *name {
-            _ if command.help => console.data(&format!("{text}\n\nUsage: ika {name}"))?,
-            "auth migrate" => cluster.migrate_to_daemon_keys(|line| console.remark(line)).await?,
-            _ => cluster.rotate_cluster_key().await.map(|()| console.remark("the monitors have a new cluster key"))?,
-        }
-        return Ok(ExitCode::SUCCESS);
-    }
-    if command.help {
-        return help(cluster, &command.words, commands, console).await.map(|()| ExitCode::SUCCESS);
-    }
-    if let ["mon", "backup", path] = words[..] {
-        return write_backup(cluster, Path::new(path), console).await.map(|()| ExitCode::SUCCESS);
-    }
-    if let (["auth", "rotate", entity], Some(path)) = (&words[..], &command.output)
-        && !console.format.is_json()
-        && auth::rotate_own_key(cluster, entity, path).await?
-    {
-        console.remark(&format!("{entity} has a new key"));
-        return Ok(ExitCode::SUCCESS);
-    }
-    if words.first() == Some(&"top")
-        && !console.format.is_json()
-        && command.output.is_none()
-        && std::io::stdout().is_terminal()
-    {
-        return follow_top(cluster, &words, console).await;
-    }
-    let input = command.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
-    let question = Question::of(&words);
-    let sets_goal = words.starts_with(&["protection", "set"]);
-    if sets_goal {
-        Box::pin(protection_goal::check(cluster, &words)).await?;
-        Box::pin(protection_goal::provide_job_pool(cluster, &words)).await?;
-    }
-    if matches!(words[..], ["osd", "pool", "rm" | "delete", ..]) {
-        Box::pin(dependent_images::check_removal(cluster, &words, console)).await?;
-    }
-    let reply = match Box::pin(crate::s3_storage::configure(cluster, &words)).await? {
-        Some(reply) => Ok(reply),
-        None if words.starts_with(&["fs", "subvolume", "rm"]) => {
-            console
-                .wait_for("the metadata server", Box::pin(crate::fs::remove_subvolume(cluster, &words, console)))
-                .await
-        }
-        None => cluster.command_line(&words, input).await,
-    };
-    let reply = match reply {
-        Ok(reply) if words == ["status"] => with_backup_status(cluster, reply).await,
-        Ok(reply) => Box::pin(config::complete(cluster, command, host, reply, console)).await?,
+/// Sends the command to the monitors, and prints their reply.
+pub(crate) async fn forward(call: &Call<'_>) -> Result<ExitCode> {
+    // A failure to connect is no answer to a question.
+    call.cluster().await?;
+    let question = Question::of(&call.words);
+    let reply = match send(call).await {
+        Ok(reply) => reply,
         Err(error) => {
-            let error = explain(cluster, &command.words, commands, error).await;
-            let usual = console.fail(&error);
+            let usual = call.console.fail(&error);
             return Ok(question.and_then(|_| verdict::exit_code_of(&error)).map_or(usual, ExitCode::from));
         }
     };
-    let printed = match &command.output {
-        Some(path) => write_reply(cluster, path, &words, &reply, console).await,
-        None => show(&words, &reply, console),
-    };
-    if printed.is_err() && command.output.is_some() && matches!(words[..], ["auth", "rotate", ..]) {
-        console.remark("the old key is no longer valid; store this one:");
-        show(&words, &reply, console)?;
-    }
-    // Only a dry run has output.
-    if sets_goal && reply.output.is_empty() {
-        Box::pin(protection_goal::move_data(cluster, console)).await?;
-    }
+    let printed = print(call, &reply).await;
     match question.map_or(0, |question| question.exit_code(&reply.output)) {
         0 => printed.map(|()| ExitCode::SUCCESS),
         // A closed pipe normally counts as success, but it must not turn a no into a yes.
         code => {
             if let Err(error) = printed {
-                let _ = console.fail(&error);
+                let _ = call.console.fail(&error);
             }
             Ok(ExitCode::from(code))
         }
     }
 }
 
-async fn with_backup_status(cluster: &Cluster, mut reply: CommandReply) -> CommandReply {
+/// Sends the command with the input of `-i`, unless a guard refuses it.
+pub(crate) async fn send(call: &Call<'_>) -> Result<CommandReply> {
+    let cluster = call.cluster().await?;
+    let input = call.options.input.as_deref().map(client::read_input).transpose()?.unwrap_or_default();
+    for warning in Box::pin(block::guard_command(cluster, &call.words, &CommandArguments::new())).await? {
+        call.console.remark(&format!("warning: {warning}"));
+    }
+    match cluster.command_line(&call.words, input).await {
+        Err(error) => Err(explain(call, cluster, error).await),
+        reply => reply,
+    }
+}
+
+/// Prints a reply, or writes it to the file of `-o`.
+pub(crate) async fn print(call: &Call<'_>, reply: &CommandReply) -> Result<()> {
+    match &call.options.output {
+        Some(path) => write_reply(call.cluster().await?, path, &call.words, reply, call.console).await,
+        None => show(&call.words, reply, call.console),
+    }
+}
+
+pub(crate) async fn status(call: &Call<'_>) -> Result<()> {
+    let mut reply = send(call).await?;
     if let Ok(mut status) = serde_json::from_slice::<Value>(&reply.output)
-        && backup::Status::add_to(cluster, &mut status).await
+        && backup::Status::add_to(call.cluster().await?, &mut status).await
     {
         reply.output = status.to_string().into();
     }
-    reply
+    print(call, &reply).await
+}
+
+pub(crate) async fn health(call: &Call<'_>) -> Result<()> {
+    match call.arguments() {
+        Ok(["--probe"]) => s3_gateway::probe(call.options.connection.connect().await?, call.console).await,
+        _ => print(call, &send(call).await?).await,
+    }
 }
 
 pub(crate) async fn describe_commands(cluster: &Cluster) -> Result<Vec<Description>> {
@@ -143,20 +95,24 @@ pub(crate) async fn describe_commands(cluster: &Cluster) -> Result<Vec<Descripti
 }
 
 /// Replaces the monitors' refusal of an unknown command, because they cannot suggest the program's own commands.
-async fn explain(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, error: Error) -> Error {
-    let all = commands.filter(|_| error.kind == ErrorKind::Invalid);
-    let Some(Err(unknown)) = all.map(|all| offline::check(&all(), words)) else { return error };
+async fn explain(call: &Call<'_>, cluster: &Cluster, error: Error) -> Error {
+    let all = call.program.commands.filter(|_| error.kind == ErrorKind::Invalid);
+    let Some(Err(unknown)) = all.map(|all| offline::check(&all(), &call.words)) else { return error };
     // The monitors also accept several words in one argument, or say why they do not.
-    let words: Vec<&str> = words.iter().flat_map(|word| word.split_whitespace()).collect();
+    let words: Vec<&str> = call.words.iter().flat_map(|word| word.split_whitespace()).collect();
     match describe_commands(cluster).await {
         Ok(table) if find(&table, |row| &row.prefix, &words).is_none() => unknown,
         _ => error,
     }
 }
 
-/// Redraws `top` until the user interrupts it. Each sample takes a second.
-async fn follow_top(cluster: &Cluster, words: &[&str], console: Console) -> Result<ExitCode> {
+/// On a terminal, redraws `top` until the user interrupts it. Each sample takes a second.
+pub(crate) async fn top(call: &Call<'_>) -> Result<()> {
     const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[2J";
+    let (cluster, words, console) = (call.cluster().await?, &call.words, call.console);
+    if console.format.is_json() || call.options.output.is_some() || !std::io::stdout().is_terminal() {
+        return print(call, &send(call).await?).await;
+    }
     let mut interval = tokio::time::interval(std::time::Duration::from_secs(2));
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
@@ -167,7 +123,7 @@ async fn follow_top(cluster: &Cluster, words: &[&str], console: Console) -> Resu
         };
         let reply = tokio::select! {
             reply = sample => reply?,
-            _ = &mut interrupted => return Ok(ExitCode::SUCCESS),
+            _ = &mut interrupted => return Ok(()),
         };
         console.raw(CLEAR_SCREEN)?;
         show(words, &reply, console)?;
@@ -198,7 +154,8 @@ fn show(words: &[&str], answer: &CommandReply, console: Console) -> Result<()> {
 }
 
 /// Usage of the commands that begin with the words.
-async fn help(cluster: &Cluster, words: &[String], commands: Option<CommandTree>, console: Console) -> Result<()> {
+pub(crate) async fn help(call: &Call<'_>, cluster: &Cluster) -> Result<()> {
+    let (words, commands, console) = (&call.words, call.program.commands, call.console);
     // JSON output keeps each row as the monitors sent it.
     let table: Vec<Value> = cluster.command_as("get_command_descriptions", CommandArguments::new()).await?;
     let wanted = words.join(" ");
@@ -221,8 +178,15 @@ async fn help(cluster: &Cluster, words: &[String], commands: Option<CommandTree>
 }
 
 /// `ika mon backup FILE`: the file is new, whole on disk when this returns, and for nobody else to read.
-async fn write_backup(cluster: &Cluster, path: &Path, console: Console) -> Result<()> {
+pub(crate) async fn write_backup(call: &Call<'_>) -> Result<()> {
+    let Ok([path]) = call.arguments().map(|[path]| [Path::new(path)]) else {
+        return print(call, &send(call).await?).await;
+    };
+    let (cluster, console) = (call.cluster().await?, call.console);
     let answer = cluster.command("mon backup", CommandArguments::new(), Vec::new()).await?;
+    if path == Path::new("-") {
+        return console.raw(&answer.output);
+    }
     let write = || {
         let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(&answer.output)?;
@@ -252,6 +216,9 @@ async fn write_reply(
         (["auth", ..], Ok(value)) => format!("{value}\n").into_bytes(),
         _ => reply.output.to_vec(),
     };
+    if path == Path::new("-") {
+        return console.raw(&bytes);
+    }
     // A client may lack the permission to list commands; its file is private, too.
     let table = describe_commands(cluster).await.unwrap_or_default();
     let written =
@@ -260,27 +227,7 @@ async fn write_reply(
 }
 
 /// Whether the command table says that the command requires no `x` permission. Older monitors do not say.
-///
-/// Some services require `x` only for certain keys or entries, and their other replies name users and hosts.
 fn is_public(table: &[Description], words: &[&str]) -> bool {
-    let is_private = matches!(words, ["config-key" | "log" | "report" | "crash" | "tell" | "why", ..]);
+    let is_private = words.first().is_some_and(|first| crate::arguments::PRIVATE_FAMILIES.contains(first));
     !is_private && find(table, |row| &row.prefix, words).is_some_and(|row| matches!(row.perm.as_str(), "r" | "rw"))
-}
-
-#[cfg(test)]
-#[test]
-fn only_a_reply_without_secrets_or_names_is_public() {
-    let row = |prefix: &str, perm: &str| {
-        let row = serde_json::json!({ "prefix": prefix, "usage": "", "help": "", "changes": false, "arguments": [], "perm": perm });
-        serde_json::from_value::<Description>(row).unwrap()
-    };
-    let table = [
-        row("osd getmap", "r"),
-        row("auth get", "rx"),
-        row("config-key get", "r"),
-        row("log last", "r"),
-        row("report", "r"),
-    ];
-    let public = table.each_ref().map(|row| is_public(&table, &row.prefix.split(' ').collect::<Vec<_>>()));
-    assert_eq!(public, [true, false, false, false, false]);
 }

@@ -5,6 +5,8 @@
 use clap::Command;
 use client::{Error, Result};
 
+use crate::tree::descend;
+
 /// Builds the tree of all commands of the program. It runs only after a failure, because it takes milliseconds.
 pub type CommandTree = fn() -> Command;
 
@@ -25,22 +27,14 @@ const ELSEWHERE: [(&str, &str); 4] = [
     ),
 ];
 
-/// The command that the first words name, and the words after its name.
-fn descend<'t, 'w>(all: &'t Command, words: &'w [String]) -> (&'t Command, &'w [String]) {
-    match words.split_first().and_then(|(word, rest)| Some((all.find_subcommand(word)?, rest))) {
-        Some((command, rest)) => descend(command, rest),
-        None => (all, words),
-    }
-}
-
 /// Refuses words that do not begin with a complete command.
-pub(crate) fn check(all: &Command, words: &[String]) -> Result<()> {
+pub(crate) fn check(all: &Command, words: &[&str]) -> Result<()> {
     let (command, rest) = descend(all, words);
     if !command.is_subcommand_required_set() {
         return Ok(());
     }
     if !rest.is_empty() {
-        return Err(unknown_command(all, words));
+        return Err(unknown(all, words));
     }
     let mut next: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
     next.sort_unstable();
@@ -48,8 +42,8 @@ pub(crate) fn check(all: &Command, words: &[String]) -> Result<()> {
 }
 
 /// Refuses invalid arguments, apart from those that the program handles instead of the monitors.
-pub(crate) fn check_arguments(check: ArgumentCheck, words: &[String]) -> Result<()> {
-    let mut words: Vec<&str> = words.iter().map(String::as_str).collect();
+pub(crate) fn check_arguments(check: ArgumentCheck, words: &[&str]) -> Result<()> {
+    let mut words = words.to_vec();
     match words[..] {
         ["mon", "backup", _] => return Ok(()),
         // The options of the gateways take this flag.
@@ -60,25 +54,29 @@ pub(crate) fn check_arguments(check: ArgumentCheck, words: &[String]) -> Result<
 }
 
 /// The help of the command or family that the words name.
-pub(crate) fn help(all: &Command, words: &[String]) -> Result<String> {
+pub(crate) fn help(all: &Command, words: &[&str]) -> Result<String> {
     let (command, rest) = descend(all, words);
     if command.is_subcommand_required_set() && !rest.is_empty() {
-        return Err(unknown_command(all, words));
+        return Err(unknown(all, words));
     }
     Ok(command.clone().render_long_help().to_string())
 }
 
 /// The error for words that name no command of this tree. It suggests the closest command, if one is close.
 pub fn unknown_command(all: &Command, words: &[String]) -> Error {
+    unknown(all, &words.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn unknown(all: &Command, words: &[&str]) -> Error {
     let (family, rest) = descend(all, words);
-    let mut path: Vec<&str> = words[..words.len() - rest.len()].iter().map(String::as_str).collect();
+    let mut path = words[..words.len() - rest.len()].to_vec();
     let (known, mut command) = (path.len(), family);
     for word in rest {
         let Some(next) = closest_subcommand(command, word) else { break };
         path.push(next.get_name());
         command = next;
     }
-    let elsewhere = ELSEWHERE.iter().find(|(start, _)| start.split(' ').eq(words.iter().take(known + 1)));
+    let elsewhere = ELSEWHERE.iter().find(|(start, _)| start.split(' ').eq(words.iter().copied().take(known + 1)));
     let advice = if let Some((_, advice)) = elsewhere {
         (*advice).to_owned()
     } else if path.len() > known {
@@ -122,7 +120,7 @@ mod tests {
             ("osd pool", "incomplete command `osd pool`: expected one of create, ls"),
             (&long, &format!("unknown command `{long}`; `ika help` lists the commands")),
         ] {
-            let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let words: Vec<&str> = line.split(' ').collect();
             assert_eq!(check(&all, &words).err().map(|error| error.message).unwrap_or_default(), expected);
         }
     }

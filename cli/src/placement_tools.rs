@@ -79,7 +79,8 @@ impl Files for RealFiles {
     }
 
     fn write(&mut self, path: &str, content: &[u8]) -> Result<(), String> {
-        fs::write(path, content).map_err(|error| reason(&error))
+        let written = if path == "-" { io::stdout().write_all(content) } else { fs::write(path, content) };
+        written.map_err(|error| reason(&error))
     }
 }
 

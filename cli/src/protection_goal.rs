@@ -6,10 +6,26 @@ use jobs::Jobs;
 use protection::{S3_DATA_POOL, Stage};
 use types::Release;
 
-use crate::{console::Console, s3_move};
+use crate::{call::Call, monitor, s3_move};
+
+/// Sets the goal, and completes the move that the monitors then record.
+pub(crate) async fn set(call: &Call<'_>) -> Result<()> {
+    let cluster = call.cluster().await?;
+    check(cluster, &call.words).await?;
+    provide_job_pool(cluster, &call.words).await?;
+    let reply = monitor::send(call).await?;
+    let printed = monitor::print(call, &reply).await;
+    // Only a dry run has output.
+    if reply.output.is_empty()
+        && let Some(spec) = MoveSpec::of_goal(cluster).await?
+    {
+        s3_move::run(cluster, &spec, call.console).await?;
+    }
+    printed
+}
 
 /// Refuses `--erasure` for S3 data that the operator has placed, before the monitors change anything.
-pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
+async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
     if !words.iter().any(|word| word.starts_with("--erasure")) {
         return Ok(());
     }
@@ -20,7 +36,7 @@ pub(crate) async fn check(cluster: &Cluster, words: &[&str]) -> Result<()> {
 }
 
 /// Creates the pool of the jobs if the command may need it, so that the goal's rule also applies to that pool.
-pub(crate) async fn provide_job_pool(cluster: &Cluster, words: &[&str]) -> Result<()> {
+async fn provide_job_pool(cluster: &Cluster, words: &[&str]) -> Result<()> {
     let (map, has) = (cluster.map(), |option: &str| words.iter().any(|word| word.starts_with(option)));
     let mut pools = map.pools.values();
     let may_move = pools.any(|pool| Stage::of(pool).is_some() || (pool.name == S3_DATA_POOL && has("--erasure")));
@@ -32,10 +48,4 @@ pub(crate) async fn provide_job_pool(cluster: &Cluster, words: &[&str]) -> Resul
         Err(error) if s3_move::forbids_job(&error) => Ok(()),
         provided => provided.map(drop),
     }
-}
-
-/// Completes the move that the monitors have recorded, if there is one.
-pub(crate) async fn move_data(cluster: &Cluster, console: Console) -> Result<()> {
-    let Some(spec) = MoveSpec::of_goal(cluster).await? else { return Ok(()) };
-    s3_move::run(cluster, &spec, console).await
 }

@@ -19,6 +19,15 @@ pub async fn unless_quorum_is_lost<T>(
     timeout: Option<Duration>,
     work: impl Future<Output = Result<T>>,
 ) -> Result<T> {
+    unless_lost(|| Some(config), timeout, work).await
+}
+
+/// [`unless_quorum_is_lost`] for work that connects later, or never.
+pub(crate) async fn unless_lost<'a, T>(
+    config: impl Fn() -> Option<&'a Config>,
+    timeout: Option<Duration>,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let loss = async {
         let mut probes = interval_at(Instant::now() + PROBE_INTERVAL, PROBE_INTERVAL);
         probes.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -26,10 +35,11 @@ pub async fn unless_quorum_is_lost<T>(
             probes.tick().await;
             let options = Options { timeout: Some(PROBE_TIMEOUT), ..Options::default() };
             // Any other error is a reply of the monitors, such as the refusal of a key that `work` has rotated.
-            if let Err(error) = Cluster::connect_with(config, options).await
+            if let Some(config) = config()
+                && let Err(error) = Cluster::connect_with(config, options).await
                 && error.kind == ErrorKind::Retry
             {
-                return error;
+                return error.context("gave up after a minute");
             }
         }
     };

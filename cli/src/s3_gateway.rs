@@ -118,7 +118,11 @@ async fn environment(s3: &Administration, user: &str, console: Console) -> Resul
     let endpoint = s3.endpoint().await?;
     let endpoint = endpoint
         .ok_or_else(|| Error::not_found("no S3 gateway is running; start one with `ika up` or `ika s3 run`"))?;
+    let is_new = s3.users().user(user).await.is_err_and(|error| error.kind == ErrorKind::NotFound);
     let (_, key) = s3.provide_user(user).await?;
+    if is_new {
+        console.remark(&format!("ika: created the S3 user {user}, who has no bucket yet"));
+    }
     let exports = [
         ("AWS_ACCESS_KEY_ID", key.access),
         ("AWS_SECRET_ACCESS_KEY", key.secret),

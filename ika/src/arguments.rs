@@ -18,9 +18,13 @@ pub mod server;
 pub mod store;
 pub mod tools;
 
-use std::{env, ffi::OsString};
+use std::env;
 
-use clap::{CommandFactory, Parser};
+use clap::Parser;
+use cli::{
+    Declare,
+    Effect::{Creates, Reads},
+};
 
 /// Commands that act on this host.
 #[derive(Debug, Parser)]
@@ -53,6 +57,7 @@ pub enum Own {
     /// Run a metadata server for file systems
     Mds(mds::Mds),
     /// Mount a file system with FUSE; `umount DIR` ends the mount
+    #[command(effect = Creates)]
     Mount(mount::Mount),
     /// Run an NFS server
     Nfs(nfs::Nfs),
@@ -76,43 +81,19 @@ pub enum Own {
     Compat(compat::Compat),
     /// Run simulated clusters with injected faults and check their data
     Sim(tools::Sim),
+    /// Build, edit and test CRUSH maps in files; `ika crushtool --help` lists Ceph's options
+    Crushtool(tools::Unparsed),
+    /// Test and balance cluster maps in files; `ika osdmaptool --help` lists Ceph's options
+    Osdmaptool(tools::Unparsed),
     /// Print the manual page of a command: `ika man osd pool create | man -l -`
+    #[command(effect = Reads)]
     Man(tools::Man),
     /// Print a shell completion script: `source <(ika completions bash)`
+    #[command(effect = Reads)]
     Completions {
         /// The shell
         shell: clap_complete::Shell,
     },
-}
-
-/// Families that also have cluster commands, such as `ika osd tree` beside `ika osd run`.
-const SHARED_FAMILIES: [&str; 6] = ["mon", "osd", "mgr", "mds", "nfs", "s3"];
-
-/// Whether the command line is one of [`Own`] rather than a cluster command.
-pub fn is_own(arguments: &[OsString]) -> bool {
-    let word = |at: usize| arguments.get(at).and_then(|word| word.to_str()).unwrap_or_default();
-    if !<Own as clap::Subcommand>::has_subcommand(word(1)) {
-        return false;
-    }
-    if (word(1), word(2)) == ("osd", "create") {
-        // Without a data directory, this is Ceph's monitor command of the same name.
-        return (3..arguments.len()).any(|at| word(at) == "--data" || word(at).starts_with("--data="));
-    }
-    let has_verb = || Own::command().find_subcommand(word(1)).is_some_and(|own| own.find_subcommand(word(2)).is_some());
-    !SHARED_FAMILIES.contains(&word(1)) || has_verb()
-}
-
-/// Moves the connection options that precede the command behind it. Returns `None` if there are none.
-pub fn with_options_last(arguments: &[OsString]) -> Option<Vec<OsString>> {
-    const OPTIONS: [&str; 8] = ["--config", "--name", "-n", "--keyring", "-k", "--format", "-f", "--timeout"];
-    let mut command = 1;
-    while let Some(word) = arguments.get(command)?.to_str()
-        && OPTIONS.contains(&word.split('=').next()?)
-    {
-        command += if word.contains('=') { 1 } else { 2 };
-    }
-    let end = (command..arguments.len()).find(|at| arguments[*at] == "--").unwrap_or(arguments.len());
-    (command > 1).then(|| [0..1, command..end, 1..command, end..arguments.len()].map(|part| &arguments[part]).concat())
 }
 
 /// Makes an empty environment variable count as unset. clap would parse the empty value.
@@ -133,47 +114,4 @@ fn parse_subnets(text: &str) -> Result<map::Subnets, String> {
 /// Value parser for durations.
 fn parse_duration(text: &str) -> Result<std::time::Duration, String> {
     types::parse_duration(text).map_err(|error| error.message)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn host_commands_are_distinguished_from_cluster_commands() {
-        let words = |text: &str| -> Vec<OsString> { text.split(' ').map(OsString::from).collect() };
-        assert!(is_own(&words("ika up --detach")));
-        assert!(is_own(&words("ika join --mon 192.0.2.1:3300 --token -")));
-        assert!(is_own(&words("ika osd run --config x --id 0 --data y")));
-        assert!(is_own(&words("ika mon create --id d --join")));
-        assert!(is_own(&words("ika store fsck osd.0 --deep")));
-        assert!(is_own(&words("ika s3 run --config x --id a")));
-        assert!(is_own(&words("ika osd create --id 0 --data=y")));
-        assert!(is_own(&words("ika osd watch-exit --id 0")) && is_own(&words("ika osd witness --id 0")));
-        assert!(!is_own(&words("ika osd create")));
-        assert!(!is_own(&words("ika s3 env")));
-        assert!(!is_own(&words("ika osd tree")));
-        assert!(!is_own(&words("ika status")));
-        assert!(!is_own(&words("ika mon stat")));
-    }
-
-    #[test]
-    fn connection_options_may_precede_a_host_command() {
-        let words = |text: &str| -> Vec<OsString> { text.split(' ').map(OsString::from).collect() };
-        let moved = |text| with_options_last(&words(text));
-        assert_eq!(
-            moved("ika --config host --format=json host ls"),
-            Some(words("ika host ls --config host --format=json"))
-        );
-        assert_eq!(
-            moved("ika -f json host options set osd -- -x"),
-            Some(words("ika host options set osd -f json -- -x"))
-        );
-        assert_eq!([moved("ika host ls"), moved("ika --config"), moved("ika")], [None, None, None]);
-    }
-
-    #[test]
-    fn the_command_line_is_consistent() {
-        Own::command().debug_assert();
-    }
 }

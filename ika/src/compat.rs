@@ -3,13 +3,12 @@
 use std::{collections::BTreeMap, env, path::Path};
 
 use anyhow::{Context, Result, ensure};
-use cli::Console;
 use client::Config;
 
 use crate::arguments::compat::Env;
 
 pub fn print_environment(options: &Env) -> Result<()> {
-    let config = cli::load_config(options.config.as_deref())?;
+    let config = cli::load_config(options.connection.config.as_deref())?;
     let libraries = match &options.lib_dir {
         Some(directory) => std::path::absolute(directory).context("invalid --lib-dir")?,
         None => crate::local_cluster::installed_file("lib")?,
@@ -20,16 +19,19 @@ pub fn print_environment(options: &Env) -> Result<()> {
         "{} has no librados.so.2; install the package ika-libs, build it with `./dev libs`, or pass --lib-dir",
         libraries.display()
     );
-    let variables = BTreeMap::from([
+    let mut variables = BTreeMap::from([
         ("CEPH_CONF", text(&local::write_ceph_conf(&config)?)?),
         ("IKA_COMMAND", text(&env::current_exe().context("find this program")?)?),
         ("PATH", prepend(&libraries.join("bin"), "PATH")?),
         ("LD_LIBRARY_PATH", prepend(&libraries, "LD_LIBRARY_PATH")?),
         ("PKG_CONFIG_PATH", prepend(&libraries.join("pkgconfig"), "PKG_CONFIG_PATH")?),
     ]);
+    // Ceph's programs take their user and its keyring from these.
+    variables.extend(options.connection.name().map(|name| ("CEPH_ARGS", format!("--name {name}"))));
+    variables
+        .extend(options.connection.keyring()?.map(|path| text(&path)).transpose()?.map(|path| ("CEPH_KEYRING", path)));
     let export = |(name, value): (&&str, &String)| format!("export {name}={}\n", cli::shell_quote(value));
-    let console = Console { format: options.format };
-    Ok(console.show(|| variables.iter().map(export).collect(), || serde_json::json!(variables))?)
+    Ok(options.connection.console().show(|| variables.iter().map(export).collect(), || serde_json::json!(variables))?)
 }
 
 /// Writes `ceph.conf` for a cluster that has started. The cluster does not depend on the file.

@@ -1,9 +1,7 @@
-//! Lets a command without a configuration find the user's one running `ika server`.
+//! Finds the cluster directory of a command, and for a command without a configuration the user's one running server.
 //!
 //! A server keeps the path of its `ika.toml` in a record, and locks the record while it runs. A crash leaves an unlocked
 //! record, which commands ignore. Only a directory and records that no other user can write are trusted.
-
-mod harmless;
 
 use std::{
     env,
@@ -15,13 +13,14 @@ use std::{
         ffi::{OsStrExt, OsStringExt},
         fs::{DirBuilderExt, MetadataExt, OpenOptionsExt},
     },
-    path::{Path, PathBuf},
+    path::{Path, PathBuf, absolute},
 };
 
-use client::{Error, Result};
+use cli::Connection;
+use client::{Config, Error, Result};
 use nix::unistd::geteuid;
 
-use crate::local_cluster::say;
+use crate::{arguments::host::Directory, host_setup::data_directory, local_cluster::say};
 
 /// Names the directory of the records, or is `off`.
 const VARIABLE: &str = "IKA_DISCOVERY";
@@ -121,14 +120,13 @@ fn running(records: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The configuration for this process's command, after the usual places have failed with `missing`.
-pub(crate) fn find(missing: Error) -> Result<PathBuf> {
+pub(crate) fn find(missing: Error, may_change: bool) -> Result<PathBuf> {
     let Some(records) = directory()? else { return Err(missing) };
     let unreadable = |error| Error::not_found(format!("{missing}; cannot read {}: {error}", records.display()));
     let servers = running(&records).map_err(unreadable)?;
-    let words: Vec<String> = env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let reason = match &servers[..] {
         [] => return Err(missing),
-        [only] if harmless::is_harmless(&crate::manual::commands(), &words) => {
+        [only] if !may_change => {
             say(&format!("using the server in {}", only.parent().unwrap_or(only).display()));
             return Ok(only.clone());
         }
@@ -138,6 +136,51 @@ pub(crate) fn find(missing: Error) -> Result<PathBuf> {
     let option = |path: &PathBuf| format!("--config {}", cli::shell_word(&path.to_string_lossy()));
     let options: Vec<String> = servers.iter().map(option).collect();
     Err(Error::not_found(format!("{reason}: set IKA_CONFIG, or pass {}", options.join(" or "))))
+}
+
+impl Directory {
+    pub(crate) fn find(&self) -> anyhow::Result<PathBuf> {
+        let usual =
+            self.connection.config.is_none().then(|| data_directory(Path::new(crate::host_setup::LOCAL_DIRECTORY)));
+        cluster_directory(self.data.as_deref().map(data_directory).as_deref(), usual.as_deref(), &self.connection)
+    }
+}
+
+/// The first of `data`, a cluster in the command's `usual` directory, and the directory of the configuration file.
+pub(crate) fn cluster_directory(
+    data: Option<&Path>,
+    usual: Option<&Path>,
+    connection: &Connection,
+) -> anyhow::Result<PathBuf> {
+    let named = connection.config.as_deref();
+    let differ = |a: &Path, b: &Path| matches!([a, b].map(Config::load), [Ok(a), Ok(b)] if a.cluster != b.cluster);
+    match (data, usual.filter(|usual| usual.join("ika.toml").exists())) {
+        (Some(data), _) => Ok(data.to_owned()),
+        (None, Some(usual)) => {
+            if let Ok(file) = Config::find(named)
+                && differ(&file, &usual.join("ika.toml"))
+            {
+                let (usual, file) = (usual.display(), file.display());
+                say(&format!("warning: using {usual}, although {file} names another cluster; --data chooses one"));
+            }
+            Ok(usual.to_owned())
+        }
+        (None, None) => {
+            let file = absolute(cli::find_config(named)?)?;
+            anyhow::ensure!(
+                !differ(&file, &file.with_file_name("ika.toml")),
+                Error::invalid(format!("{} lies in the directory of another cluster; pass --data", file.display()))
+            );
+            Ok(file.parent().unwrap_or(Path::new("/")).to_owned())
+        }
+    }
+}
+
+/// Names the server that a command would wait for in vain.
+pub(crate) fn stopped_server(config: &Config) -> Option<String> {
+    let directory = absolute(config.folder.join(".")).ok()?;
+    let advice = || format!("the server in {} is stopped; start it with `ika server`", directory.display());
+    local::hosts::Server::is_stopped(&directory, &config.monitors).then(advice)
 }
 
 #[cfg(test)]

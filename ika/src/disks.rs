@@ -1,45 +1,37 @@
 //! `ika disk`: runs the plans of the `local` crate, and prints their progress and results.
 
 use std::{
-    path::{Path, absolute},
+    path::{Path, PathBuf, absolute},
     process::ExitCode,
 };
 
 use anyhow::{Context, Result, bail};
-use cli::Console;
-use local::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Medium, Replacement, StorageOptions};
+use cli::{Connection, Console};
+use local::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Medium, Progress, Replacement, StorageOptions};
 use serde_json::json;
-use types::{Error, ErrorKind, OsdId};
+use types::{Error, OsdId};
 
 use crate::{
     arguments::disk::{Adopt, Disk, DiskVerb, Replace, Retire, Storage},
-    daemon::{current_thread, shutdown_signal},
-    host_setup::data_directory,
-    local_cluster::{own_program, say, start_log},
+    daemon::shutdown_signal,
+    fleet::reported,
+    local_cluster::own_program,
 };
 
 /// Runs a disk command. Errors and exit codes have the same form as those of cluster commands.
 pub fn run(arguments: &Disk) -> ExitCode {
-    let (DiskVerb::Ls(host)
-    | DiskVerb::Adopt(Adopt { host, .. })
-    | DiskVerb::Retire(Retire { host, .. })
-    | DiskVerb::Replace(Replace { old: Retire { host, .. }, .. })) = &arguments.verb;
-    let console = Console { format: host.format };
-    let command = async {
+    let (connection, mut outer) = (&arguments.directory.connection, arguments.directory.connection.clone());
+    // A removal has its own message for the timeout.
+    outer.timeout = outer.timeout.filter(|_| matches!(arguments.verb, DiskVerb::Ls | DiskVerb::Adopt(_)));
+    reported(&outer, async |console, progress| {
+        let data = arguments.directory.find()?;
         match &arguments.verb {
-            DiskVerb::Ls(host) => list(&data_directory(&host.data), console).await,
-            DiskVerb::Adopt(arguments) => adopt(arguments, console).await,
-            DiskVerb::Retire(retire) => remove(retire, None, console).await,
-            DiskVerb::Replace(replace) => remove(&replace.old, Some(replace), console).await,
+            DiskVerb::Ls => list(&data, console).await,
+            DiskVerb::Adopt(arguments) => adopt(arguments, &data, connection, progress).await,
+            DiskVerb::Retire(retire) => remove(retire, None, data, connection, progress).await,
+            DiskVerb::Replace(replace) => remove(&replace.old, Some(replace), data, connection, progress).await,
         }
-    };
-    match start_log("disk").and_then(|()| current_thread()?.block_on(command)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
-            console.fail(&Error { kind, message: format!("{error:#}") })
-        }
-    }
+    })
 }
 
 /// The options that `ika init`, `ika join` and `ika disk replace` have for new disks.
@@ -84,25 +76,28 @@ async fn list(data: &Path, console: Console) -> Result<()> {
     Ok(console.show(|| format!("OSD      STATE    DEVICE\n{}", rows.iter().map(line).collect::<String>()), || value)?)
 }
 
-fn report_progress(console: Console, line: &str) {
-    if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
+async fn adopt(arguments: &Adopt, data: &Path, connection: &Connection, progress: Progress<'_>) -> Result<()> {
+    if let Some(name) = connection.name().filter(|name| name.to_string() != "client.admin") {
+        bail!(Error::invalid(format!("invalid user {name}: expected client.admin, who alone can adopt a disk")));
+    }
+    let (osd, disks) = (arguments.osd, arguments.device.iter().map(absolute).collect::<Result<Vec<_>, _>>()?);
+    local::adopt_disk(data, &own_program()?, osd, &disks, connection.keyring()?, progress).await?;
+    Ok(connection.console().show(|| format!("osd.{osd} runs on this host."), || json!({ "osd": osd }))?)
 }
 
-async fn adopt(arguments: &Adopt, console: Console) -> Result<()> {
-    let (osd, data) = (arguments.osd, data_directory(&arguments.host.data));
-    let disks: Vec<_> = arguments.device.iter().map(absolute).collect::<Result<_, _>>()?;
-    let keyring = arguments.keyring.as_ref().map(absolute).transpose()?;
-    local::adopt_disk(&data, &own_program()?, osd, &disks, keyring, &mut |line| report_progress(console, line)).await?;
-    Ok(console.show(|| format!("osd.{osd} runs on this host."), || json!({ "osd": osd }))?)
-}
-
-async fn remove(arguments: &Retire, replace: Option<&Replace>, console: Console) -> Result<()> {
-    let osd = arguments.osd;
+async fn remove(
+    arguments: &Retire,
+    replace: Option<&Replace>,
+    data: PathBuf,
+    connection: &Connection,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let (osd, console) = (arguments.osd, connection.console());
     let options = DiskOptions {
-        data: data_directory(&arguments.host.data),
+        data,
         program: own_program()?,
-        name: arguments.name.clone(),
-        keyring: arguments.keyring.as_ref().map(absolute).transpose()?,
+        name: connection.name(),
+        keyring: connection.keyring()?,
         osd,
         replacement: replace.map(replacement).transpose()?,
     };
@@ -113,9 +108,8 @@ async fn remove(arguments: &Retire, replace: Option<&Replace>, console: Console)
         return Ok(console.show(|| steps.join("\n"), || json!({ "dry_run": true, "osd": osd, "steps": steps }))?);
     }
     let shutdown = shutdown_signal()?;
-    let progress = |line: &str| report_progress(console, line);
     let limited = async {
-        match arguments.timeout {
+        match connection.timeout {
             Some(timeout) => tokio::time::timeout(timeout, plan.carry_out(progress)).await.ok(),
             None => Some(plan.carry_out(progress).await),
         }

@@ -6,24 +6,26 @@ use std::{
 };
 
 use anyhow::{Result, bail};
-use cli::Console;
+use cli::{Connection, Console};
 use cli_text::figures::{self, Side};
-use client::{Cluster, Config, Options};
+use client::{Cluster, Config};
 use local::{
     Progress,
     hosts::{self, Host, HostRole},
 };
 use serde_json::json;
-use types::{Error, ErrorKind};
+use types::Error;
 
 use crate::{
     arguments::{
         daemon::LogFormat,
-        fleet::{self, Connection, Device, DeviceVerb, HostVerb, Maintenance, Named, Upgrade, UpgradeVerb},
+        fleet::{self, Device, DeviceVerb, HostVerb, Maintenance, Named, Upgrade, UpgradeVerb},
     },
     daemon::{self, announce_ready, current_thread, shutdown_signal},
+    discovery::cluster_directory,
     end, floating_address, host_network, host_options,
     local_cluster::{own_program, say, start_log},
+    with_kind,
 };
 
 /// An agent reports at least once a minute.
@@ -31,17 +33,19 @@ const SILENT_AFTER_SECONDS: u64 = 150;
 
 /// Runs `ika host`.
 pub fn host(arguments: &fleet::Host) -> ExitCode {
+    let system = Some(Path::new(hosts::SYSTEM_DIRECTORY));
+    let directory = |data: Option<&Path>| cluster_directory(data, system, &arguments.connection);
     match &arguments.verb {
         HostVerb::Run { data } => return end(run_agent(data)),
         HostVerb::Exec { daemon } => return end(own_program().and_then(|program| hosts::exec_daemon(&program, daemon))),
         HostVerb::SetAddress(change) => {
             return reported(&arguments.connection, async |console, progress| {
-                host_network::set_address(change, console, progress).await
+                host_network::set_address(change, &directory(change.data.as_deref())?, console, progress).await
             });
         }
         HostVerb::Options(options) => {
             return reported(&arguments.connection, async |console, progress| {
-                host_options::run(options, console, progress).await
+                host_options::run(&options.verb, &directory(options.data.as_deref())?, console, progress).await
             });
         }
         HostVerb::Maintenance(Maintenance::Exit(Named { host })) => {
@@ -55,15 +59,29 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
         }
         _ => {}
     }
-    connected(&arguments.connection, None, async |cluster, console, progress| {
+    connected(&arguments.connection, async |cluster, console, progress| {
+        let subject = |name: &str| {
+            let mut subject = hosts::describe_domain(cluster, name);
+            subject[..1].make_ascii_uppercase();
+            subject
+        };
         let (host, state, text) = match &arguments.verb {
             HostVerb::Drain(Named { host }) => {
                 hosts::drain_host(cluster, host, progress).await?;
-                (host, "draining", format!("Host {host} is drained; `ika host rm {host}` removes it."))
+                (
+                    host,
+                    "draining",
+                    match subject(host) {
+                        subject if subject.starts_with("Host ") => {
+                            format!("{subject} is drained; `ika host rm {host}` removes it.")
+                        }
+                        subject => format!("{subject} is drained; `ika host rm` removes each of its hosts."),
+                    },
+                )
             }
             HostVerb::Undrain(Named { host }) => {
                 hosts::undrain_host(cluster, host).await?;
-                (host, "active", format!("Host {host} is active again."))
+                (host, "active", format!("{} is active again.", subject(host)))
             }
             HostVerb::Rm { named: Named { host }, drain } => {
                 let had_cluster_key = match drain {
@@ -79,11 +97,11 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             }
             HostVerb::Maintenance(Maintenance::Enter(Named { host })) => {
                 hosts::enter_maintenance(cluster, host, progress).await?;
-                (host, "maintenance", format!("Host {host} is in maintenance, and its daemons have stopped."))
+                (host, "maintenance", format!("{} is in maintenance, and its daemons have stopped.", subject(host)))
             }
             HostVerb::Maintenance(Maintenance::Exit(Named { host })) => {
                 hosts::exit_maintenance(cluster, host, progress).await?;
-                (host, "active", format!("Host {host} is active, and its daemons are running."))
+                (host, "active", format!("{} is active, and its daemons are running.", subject(host)))
             }
             HostVerb::FloatingAddress { verb } => {
                 return floating_address::run(verb.as_ref(), cluster, console, progress).await;
@@ -143,7 +161,7 @@ fn host_row(host: &Host) -> [String; 7] {
 /// Runs `ika device`.
 pub fn device(arguments: &Device) -> ExitCode {
     let DeviceVerb::Ls { host: only } = &arguments.verb;
-    connected(&arguments.connection, None, async |cluster, console, _| {
+    connected(&arguments.connection, async |cluster, console, _| {
         let mut hosts = hosts::list_hosts(cluster).await?;
         hosts.retain(|host| only.as_ref().is_none_or(|only| *only == host.name));
         if let Some(only) = only.as_ref().filter(|_| hosts.is_empty()) {
@@ -180,7 +198,9 @@ pub fn upgrade(arguments: &Upgrade) -> ExitCode {
         if let Some(data) = data {
             hosts::resume_directory_upgrade(data, &own_program()?, progress).await?;
         }
-        let cluster = &connect(&arguments.connection, data).await?;
+        let mut connection = arguments.connection.clone();
+        connection.config = connection.config.or_else(|| Some(data?.join("ika.toml")));
+        let cluster = &connection.connect().await?;
         let (text, value) = match &arguments.verb {
             UpgradeVerb::Start { data, accept_downtime } => {
                 let restarted = match data {
@@ -218,27 +238,14 @@ pub fn upgrade(arguments: &Upgrade) -> ExitCode {
 /// Runs `work` on a connection.
 pub fn connected(
     options: &Connection,
-    data: Option<&Path>,
     work: impl AsyncFnOnce(&Cluster, Console, Progress<'_>) -> Result<()>,
 ) -> ExitCode {
-    reported(options, async |console, progress| {
-        let cluster = connect(options, data).await?;
-        work(&cluster, console, progress).await
-    })
-}
-
-async fn connect(options: &Connection, data: Option<&Path>) -> Result<Cluster> {
-    let named = options.config.clone().or_else(|| data.map(|data| data.join("ika.toml")));
-    let mut config = cli::load_config(named.as_deref())?;
-    config.name = options.name.clone().unwrap_or(config.name);
-    config.keyring = options.keyring.as_ref().map(absolute).transpose()?.or(config.keyring);
-    let connection = Cluster::connect_with(&config, Options { timeout: options.timeout, ..Options::default() });
-    Ok(Box::pin(cli::unless_quorum_is_lost(&config, options.timeout, connection)).await?)
+    reported(options, async |console, progress| work(&options.connect().await?, console, progress).await)
 }
 
 /// Runs `work` until the timeout or a signal. Errors and exit codes have the same form as those of cluster commands.
-fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) -> Result<()>) -> ExitCode {
-    let console = Console { format: options.format };
+pub fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) -> Result<()>) -> ExitCode {
+    let console = options.console();
     let mut progress = |line: &str| {
         if console.format.is_json() { console.remark(&json!({ "progress": line }).to_string()) } else { say(line) }
     };
@@ -260,10 +267,7 @@ fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'_>) 
     };
     match start_log("host").and_then(|()| current_thread()?.block_on(limited)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
-            console.fail(&Error { kind, message: format!("{error:#}") })
-        }
+        Err(error) => console.fail(&with_kind(error)),
     }
 }
 

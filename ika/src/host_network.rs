@@ -47,10 +47,10 @@ pub async fn set_cluster_network(directory: &Path, subnets: &Subnets) -> Result<
 }
 
 /// Runs `ika host set-address`.
-pub async fn set_address(arguments: &SetAddress, console: Console, progress: Progress<'_>) -> Result<()> {
+pub async fn set_address(arguments: &SetAddress, data: &Path, console: Console, progress: Progress<'_>) -> Result<()> {
     let listen = arguments.address.as_deref().map(resolve_listen).transpose()?;
     let monitors = arguments.mon.iter().map(|monitor| resolve(monitor)).collect::<Result<Vec<_>>>()?.concat();
-    let (address, monitors) = hosts::set_address(&arguments.data, &own_program()?, listen, &monitors, progress).await?;
+    let (address, monitors) = hosts::set_address(data, &own_program()?, listen, &monitors, progress).await?;
     let listed = monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     let text = format!("This host now uses {address}, and looks for monitors at {listed}. Check `ika health`.");
     Ok(console.show(|| text, || json!({ "address": address, "monitors": monitors }))?)

@@ -8,12 +8,12 @@ use cli::{Console, HostSettings};
 use local::{HostMemory, Progress, hosts};
 use serde_json::json;
 use store::StoreOptions;
-use types::{Error, ErrorKind};
+use types::Error;
 
 use crate::{
     arguments::{
         Own,
-        fleet::{DaemonOptions, OptionsVerb},
+        fleet::OptionsVerb,
         mds::{Mds, MdsVerb},
         mgr::{Mgr, MgrVerb},
         nbd::{Nbd, NbdVerb},
@@ -21,6 +21,7 @@ use crate::{
         s3::{S3, S3Verb},
     },
     local_cluster::own_program,
+    with_kind,
 };
 
 /// The agent decides these, although it does not pass them to every daemon.
@@ -81,18 +82,13 @@ impl HostSettings for Settings {
     }
 }
 
-fn with_kind(error: anyhow::Error) -> Error {
-    let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
-    Error { kind, message: format!("{error:#}") }
-}
-
 /// Runs `ika host options`.
-pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress<'_>) -> Result<()> {
-    let (change, options) = match &arguments.verb {
+pub async fn run(verb: &OptionsVerb, data: &Path, console: Console, progress: Progress<'_>) -> Result<()> {
+    let (change, options) = match verb {
         OptionsVerb::Set { change, options } => (change, options.as_slice()),
         OptionsVerb::Rm(change) => (change, &[][..]),
         OptionsVerb::Ls => {
-            let all = hosts::daemon_options(&arguments.data)?;
+            let all = hosts::daemon_options(data)?;
             let lines: Vec<String> =
                 all.iter().map(|(target, words)| format!("{target}: {}", words.join(" "))).collect();
             return Ok(console.show(|| lines.join("\n"), || json!(all))?);
@@ -101,18 +97,40 @@ pub async fn run(arguments: &DaemonOptions, console: Console, progress: Progress
     if let Some(name) = options.iter().filter_map(|word| word.split('=').next()).find(|name| RESERVED.contains(name)) {
         bail!(Error::invalid(format!("invalid option {name}: the host agent manages it")));
     }
-    let set = || hosts::set_daemon_options(&arguments.data, &change.target, options, check);
-    let running = hosts::when_unlocked(&arguments.data, set).await?;
+    let stored = hosts::daemon_options(data)?;
+    let role = change.target.split('.').next().unwrap_or_default();
+    let former = stored.get(&change.target).or_else(|| stored.get(role)).filter(|_| !options.is_empty());
+    let (kept, dropped) = omitted(former.map_or(&[], Vec::as_slice), options);
+    let options = &[options, &kept].concat();
+    let set = || hosts::set_daemon_options(data, &change.target, options, check);
+    let running = hosts::when_unlocked(data, set).await?;
+    if !kept.is_empty() {
+        progress(&format!("kept {}; `ika host options rm` ends TLS", kept.join(" ")));
+    }
+    if !dropped.is_empty() {
+        progress(&format!("dropped {}; `ika config set` changes a single option", dropped.join(" ")));
+    }
     let note = if running.is_empty() {
         String::new()
     } else if change.restart {
-        hosts::restart_daemons(&arguments.data, &own_program()?, &running, progress).await?;
+        hosts::restart_daemons(data, &own_program()?, &running, progress).await?;
         format!(" Restarted {}.", running.join(", "))
     } else {
         format!(" They take effect at the next start of {}; --restart does that now.", running.join(", "))
     };
     let value = json!({ "target": change.target, "options": options, "daemons": running, "restarted": change.restart });
     Ok(console.show(|| format!("Changed the options of {}.{note}", change.target), || value)?)
+}
+
+/// The `former` options that `new` does not name: those that stay, and those that end. TLS stays unless a proxy takes it
+/// over, so that an unrelated option never exposes a daemon.
+fn omitted(former: &[String], new: &[String]) -> (Vec<String>, Vec<String>) {
+    let has = |name: &str| new.iter().any(|word| word.split('=').next() == Some(name));
+    let keeps_tls = !has("--tls-cert") && !has("--behind-proxy");
+    let options = former.chunk_by(|_, next| !next.starts_with("--"));
+    let options = options.filter(|option| !option[0].split('=').next().is_some_and(has));
+    let (kept, dropped): (Vec<_>, Vec<_>) = options.partition(|option| keeps_tls && option[0].starts_with("--tls-"));
+    (kept.concat(), dropped.concat())
 }
 
 /// `https` if this host's daemon of that role has a certificate, otherwise `http`.
@@ -206,4 +224,19 @@ fn config_covers_the_options_that_the_agent_leaves_to_the_operator() {
     );
     assert!(!["osd_listen", "s3_port", "mon_address", "mgr_dashboard_port"].into_iter().any(has));
     assert!(names.iter().all(|name| map::DeclaredOption::by_name(name).is_none()));
+}
+
+#[cfg(test)]
+#[test]
+fn only_another_certificate_or_a_proxy_replaces_the_tls_options() {
+    let words = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
+    let former = words("--tls-cert /a --memory 1G --tls-key=/b");
+    for (new, kept, dropped) in [
+        ("--memory=2G", "--tls-cert /a --tls-key=/b", ""),
+        ("--domain d --tls-key /c", "--tls-cert /a", "--memory 1G"),
+        ("--tls-cert /c", "", "--memory 1G --tls-key=/b"),
+        ("--behind-proxy --memory 1G", "", "--tls-cert /a --tls-key=/b"),
+    ] {
+        assert_eq!(omitted(&former, &words(new)), (words(kept), words(dropped)), "{new}");
+    }
 }

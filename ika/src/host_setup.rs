@@ -90,6 +90,8 @@ fn host_options(setup: &HostSetup) -> Result<HostOptions> {
     }
     options.storage = storage_options(&setup.storage)?;
     options.storage.osds_per_device = setup.osds_per_device;
+    options.location.clone_from(&setup.location);
+    options.create_location = setup.create_location;
     options.dry_run = setup.dry_run;
     Ok(options)
 }

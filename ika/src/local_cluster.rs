@@ -63,7 +63,7 @@ pub fn join(arguments: &Join) -> Result<()> {
             return crate::host_setup::join(&arguments.setup, options).await;
         }
         if arguments.setup.needs_agent() {
-            bail!("--role, --supervisor and the port options need a cluster that `ika init` created");
+            bail!("--location, --role, --supervisor and the port options need a cluster that `ika init` created");
         }
         if arguments.setup.storage.needs_partitions() || arguments.setup.osds_per_device.is_some() {
             bail!("--encrypt, --db-device, --db-size and --osds-per-device need a cluster that `ika init` created");
@@ -141,9 +141,8 @@ fn read_token(arguments: &Join) -> Result<Option<JoinToken>> {
 }
 
 /// Stops the daemons of a cluster directory.
-pub fn down(arguments: &Down) -> Result<()> {
-    start_log("down")?;
-    let (data, only) = (&data_directory(&arguments.data), &arguments.only);
+pub async fn down(arguments: &Down, console: cli::Console) -> Result<()> {
+    let (data, only) = (&arguments.directory.find()?, &arguments.only);
     // A daemon that has been dropped from the directory still has its log.
     let has_log = |name: &String| data.join("log").join(format!("{name}.log")).exists();
     let is_listed = |name: &String| local::daemon_names(data).is_ok_and(|names| names.contains(name));
@@ -151,10 +150,12 @@ pub fn down(arguments: &Down) -> Result<()> {
         bail!("{} has no daemon `{unknown}`; expected a name such as osd.3", data.display());
     }
     let selected = |name: &str| only.is_empty() || only.iter().any(|other| other == name);
-    print(&match current_thread()?.block_on(local::down_where(data, selected))? {
+    let stopped = local::down_where(data, selected).await?;
+    let text = match stopped {
         0 => format!("no daemon to stop in {}\n", data.display()),
-        stopped => format!("stopped {}; the data in {} is kept\n", counted(stopped, "daemon"), data.display()),
-    })
+        _ => format!("stopped {}; the data in {} is kept\n", counted(stopped, "daemon"), data.display()),
+    };
+    Ok(console.show(|| text, || serde_json::json!({ "directory": data, "stopped": stopped }))?)
 }
 
 fn counted(count: usize, noun: &str) -> String {

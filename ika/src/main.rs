@@ -4,6 +4,7 @@
 //! they have to say goes to their log.
 
 mod arguments;
+mod commands;
 mod compat;
 #[cfg(target_arch = "x86_64")]
 mod cpu;
@@ -29,50 +30,58 @@ use std::{env, ffi::OsString, process::ExitCode};
 
 // Installs the global allocator.
 use allocator as _;
-use arguments::{Own, is_own, store::StoreVerb};
-use clap::Parser;
-use cli::PlacementTool;
+use arguments::{Own, store::StoreVerb};
+use clap::CommandFactory;
+use cli::{CommandLine, Console, Effect, Format, PlacementTool, Runner};
+use types::{Error, ErrorKind};
 
 fn main() -> ExitCode {
     #[cfg(target_arch = "x86_64")]
     if !cpu::check() {
         return ExitCode::FAILURE;
     }
-    cli::set_config_fallback(discovery::find);
     let mut arguments: Vec<OsString> = env::args_os().collect();
     // The entry point of MinIO's image accepts `minio server …` as a command.
     if matches!(&arguments[..], [_, first, second, ..] if first == "minio" && second == "server") {
         arguments.remove(1);
     }
+    // A link to the program may have the name of a tool.
+    if let Some(tool) = arguments.first().and_then(|name| PlacementTool::of_name(name)) {
+        return tool.run(&texts(&arguments[1..]));
+    }
     let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
-    if let Some((tool, arguments)) = placement_tool(&arguments) {
-        return tool.run(&arguments);
+    let line = CommandLine::resolve(&commands::tree(), &arguments);
+    cli::set_stop_check(discovery::stopped_server);
+    cli::set_config_fallback(match line.effect {
+        Effect::Reads | Effect::Creates => |missing| discovery::find(missing, false),
+        Effect::Changes => |missing| discovery::find(missing, true),
+    });
+    let words = texts(&[&line.name[..], &line.rest].concat());
+    match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] if line.leading.is_empty() => end_of_manual(manual::help(&[])),
+        ["--version" | "-V", ..] => end(manual::print_version()),
+        ["--help" | "-h" | "help", ..] => {
+            end_of_manual(manual::help(words[1..].split(|word| word.starts_with('-')).next().unwrap_or_default()))
+        }
+        // Unlike the parser's error, the manual's names the right command.
+        ["disk" | "host", "add", ..] => end_of_manual(manual::help(&words[..2])),
+        _ if line.runner == Runner::Program => run(line.parse(Own::command()).unwrap_or_else(|error| error.exit())),
+        _ => cli::run_line(&line, manual::built_commands, mon_state::check_arguments, &host_options::Settings),
     }
-    let moved = arguments::with_options_last(&arguments);
-    if moved.as_ref().unwrap_or(&arguments).get(1).is_some_and(|word| word == "--version" || word == "-V") {
-        return end(manual::print_version());
-    }
-    if let Some(words) = asked_for_help(moved.as_ref().unwrap_or(&arguments)) {
-        return end_of_manual(manual::help(&words));
-    }
-    let arguments = moved.filter(|moved| is_own(moved)).unwrap_or(arguments);
-    if !is_own(&arguments) {
-        return cli::run_with_host_settings(
-            arguments,
-            manual::built_commands,
-            mon_state::check_arguments,
-            &host_options::Settings,
-        );
-    }
-    // Unlike the parser's error, the manual's names the right command.
-    if let [_, family, verb, ..] = &arguments[..]
-        && let Some(family) = ["disk", "host"].into_iter().find(|name| family == name && verb == "add")
-    {
-        return end_of_manual(manual::help(&[family.to_owned(), "add".to_owned()]));
-    }
-    let outcome = match Own::parse_from(arguments) {
+}
+
+fn texts(words: &[OsString]) -> Vec<String> {
+    words.iter().map(|word| word.to_string_lossy().into_owned()).collect()
+}
+
+fn run(command: Own) -> ExitCode {
+    let outcome = match command {
+        Own::Crushtool(options) => return PlacementTool::Crush.run(&options.words),
+        Own::Osdmaptool(options) => return PlacementTool::OsdMap.run(&options.words),
         Own::Sim(options) => simulator::run(&options),
-        Own::Compat(arguments::compat::Compat::Env(options)) => compat::print_environment(&options),
+        Own::Compat(arguments::compat::Compat::Env(options)) => {
+            return end_in(options.connection.console(), compat::print_environment(&options));
+        }
         Own::Man(options) => return end_of_manual(manual::man(&options.words, options.out.as_deref())),
         Own::Completions { shell } => manual::complete(shell),
         Own::Up(options) => local_cluster::up(&options),
@@ -82,7 +91,11 @@ fn main() -> ExitCode {
         Own::Device(options) => return fleet::device(&options),
         Own::Upgrade(options) => return fleet::upgrade(&options),
         Own::Join(options) => local_cluster::join(&options),
-        Own::Down(options) => local_cluster::down(&options),
+        Own::Down(options) => {
+            let down = async |console, _: local::Progress<'_>| local_cluster::down(&options, console).await;
+            let is_done = fleet::reported(&options.directory.connection, down) == ExitCode::SUCCESS;
+            return ExitCode::from(u8::from(!is_done));
+        }
         Own::Disk(options) => return disks::run(&options),
         Own::Backup(command) => return daemon::backup::execute(&command),
         Own::Alert(command) => return daemon::backup::execute_alert(&command),
@@ -91,7 +104,7 @@ fn main() -> ExitCode {
         Own::Osd(options) => daemon::osd::execute(&options),
         Own::Mgr(options) => daemon::mgr::execute(&options),
         Own::Mds(options) => daemon::mds::execute(&options),
-        Own::Mount(options) => daemon::mount::execute(options),
+        Own::Mount(options) => return end_in(options.connection.console(), daemon::mount::execute(options)),
         Own::Nfs(options) => match &options.verb {
             arguments::nfs::NfsVerb::Run(run) => daemon::nfs::execute(run),
             arguments::nfs::NfsVerb::Share(share) => return nfs_share::run(share),
@@ -108,41 +121,27 @@ fn main() -> ExitCode {
 }
 
 fn end(outcome: anyhow::Result<()>) -> ExitCode {
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            local_cluster::say(&format!("{error:#}"));
-            ExitCode::FAILURE
-        }
-    }
+    end_in(Console { format: Format::Plain }, outcome)
+}
+
+/// Every failure has the exit code 1.
+fn end_in(console: Console, outcome: anyhow::Result<()>) -> ExitCode {
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    console.fail(&with_kind(error));
+    ExitCode::FAILURE
+}
+
+/// The whole message, with the kind of its cause.
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
+fn with_kind(error: anyhow::Error) -> Error {
+    let kind = error.downcast_ref::<Error>().map_or(ErrorKind::Closed, |cause| cause.kind);
+    Error { kind, message: format!("{error:#}") }
 }
 
 /// Like [`end`], but an unknown command has the exit code of invalid usage.
 fn end_of_manual(outcome: anyhow::Result<()>) -> ExitCode {
     match outcome.as_ref().err().and_then(|error| error.downcast_ref()) {
-        Some(error) => cli::Console { format: cli::Format::Plain }.fail(error),
+        Some(error) => Console { format: Format::Plain }.fail(error),
         None => end(outcome),
     }
-}
-
-/// `ika`, `ika --help` or `ika help WORDS`: the words. Help of a single command is given where that is carried out.
-fn asked_for_help(arguments: &[OsString]) -> Option<Vec<String>> {
-    let words: Vec<String> = arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
-    match words.first().map(String::as_str) {
-        None => Some(Vec::new()),
-        Some("--help" | "-h" | "help") => {
-            Some(words.into_iter().skip(1).take_while(|word| !word.starts_with('-')).collect())
-        }
-        Some(_) => None,
-    }
-}
-
-/// `ika crushtool …`, or this binary called through a link named `crushtool`; likewise `osdmaptool`.
-fn placement_tool(arguments: &[OsString]) -> Option<(PlacementTool, Vec<String>)> {
-    let words = |from: usize| arguments[from..].iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    if let Some(tool) = arguments.first().and_then(|name| PlacementTool::of_name(name)) {
-        return Some((tool, words(1)));
-    }
-    let tool = PlacementTool::of_name(arguments.get(1)?)?;
-    Some((tool, words(2)))
 }

@@ -34,7 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs `ika nfs share`.
 pub fn run(share: &ShareNfs) -> ExitCode {
-    connected(&share.connection, None, async |cluster, console, progress| {
+    connected(&share.connection, async |cluster, console, progress| {
         let (name, path) = share.source.split_once(':').unwrap_or((&share.source, "/"));
         let last = path.rsplit('/').find(|part| !part.is_empty()).unwrap_or(name);
         let pseudo = share.pseudo_path.clone().unwrap_or_else(|| format!("/{last}"));

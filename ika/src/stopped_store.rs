@@ -11,7 +11,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
-use cli::{Console, Format, Progress, Unit, exit_code};
+use cli::{Console, Declare, Effect::Reads, Format, Progress, Unit, exit_code};
 use osd::{ImportRequest, Losses, PoolCheck, StoppedOsd, StorePaths};
 use serde_json::{Value, json};
 use store::{
@@ -24,14 +24,18 @@ use types::{ClusterId, Error, ErrorKind, GENERATION_NONE, ObjectId, Result, Shar
 #[derive(Debug, Subcommand)]
 pub enum StoppedStore {
     /// Show which OSD and cluster a device belongs to; the OSD may be running
+    #[command(effect = Reads)]
     Label(Place),
     /// Show the store's owner, device layout and placement groups
+    #[command(effect = Reads)]
     Info(Place),
     /// Check the store's consistency; exit with code 8 if it is damaged
     Fsck(Fsck),
     /// List the objects of one placement group or of all
+    #[command(effect = Reads)]
     Dump(Dump),
     /// Export a placement group to a file
+    #[command(effect = Reads)]
     Export(Export),
     /// Import a placement group from a file
     Import(Import),

@@ -36,9 +36,9 @@ const OPTIMIZE_VARIABLE: &str = "IKA_OPTIMIZE";
 /// The test binaries of `tests/` that start real processes.
 const WITH_PROCESSES: [&str; 3] = ["processes", "clusters", "clients"];
 
-/// The only test of `ika sim`, and the only test of the wheel.
+/// The only test of `ika sim`, and the only tests of the wheel.
 const SIMULATOR_TEST: &str = "simulator::a_user_runs_simulated_clusters";
-const WHEEL_TEST: &str = "python_package::objects_and_images";
+const WHEEL_TESTS: [&str; 2] = ["python_package::objects_and_images", "guards::every_front_end_keeps_a_needed_pool"];
 /// This long test installs the whole build, with the simulator.
 const SYSTEMD_TEST: &str = "backups::a_schedule_runs_under_the_packaged_systemd_units";
 
@@ -236,7 +236,7 @@ impl Selection {
             (Part::Program, selects_processes || selects_clients || selects_others),
             (Part::Simulator, selects_processes && may_match(arguments, SIMULATOR_TEST)),
             (Part::Libraries, selects_clients),
-            (Part::Wheel, selects_clients && may_match(arguments, WHEEL_TEST)),
+            (Part::Wheel, selects_clients && WHEEL_TESTS.iter().any(|test| may_match(arguments, test))),
             (Part::Tools, selects_clients && !has(&["--no-run"])),
         ];
         Self {

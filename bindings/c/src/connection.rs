@@ -158,7 +158,7 @@ impl Connection {
 
     pub fn command(&self, prefix: &str, arguments: &[(&str, &str)]) -> Result<CommandReply> {
         let arguments: CommandArguments = arguments.iter().map(|&(name, value)| (name.into(), value.into())).collect();
-        self.request(self.cluster.command(prefix, arguments, Vec::new()))
+        self.request(guarded_command(&self.cluster, prefix, arguments, Vec::new().into()))
     }
 
     /// Runs a command that changes the map, and waits until this client has the new map.
@@ -182,6 +182,17 @@ impl Connection {
         let runtime = lock(&self.runtime).take();
         drop(runtime);
     }
+}
+
+/// Sends a monitor command unless a guard refuses it.
+pub(crate) async fn guarded_command(
+    cluster: &Cluster,
+    prefix: &str,
+    arguments: CommandArguments,
+    input: bytes::Bytes,
+) -> client::Result<CommandReply> {
+    Box::pin(block::guard_command(cluster, &prefix.split_whitespace().collect::<Vec<_>>(), &arguments)).await?;
+    cluster.command(prefix, arguments, input).await
 }
 
 pub(crate) async fn within<T>(

@@ -104,7 +104,10 @@ closable_methods!(
         #[pyo3(signature = (*words, input = None))]
         fn command(&self, py: Python<'_>, words: Vec<String>, input: Option<Data>) -> Reply {
             let (cluster, input) = (self.connection.get()?, input.unwrap_or_default().0);
-            self.driver.run(py, async move { Ok(Data(cluster.command_line(&words, input).await?.output)) })
+            self.driver.run(py, async move {
+                block::guard_command(&cluster, &words, &client::CommandArguments::new()).await?;
+                Ok(Data(cluster.command_line(&words, input).await?.output))
+            })
         }
 
         /// Lists the names of the pools.

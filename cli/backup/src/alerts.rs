@@ -6,6 +6,7 @@ use std::{
 };
 
 use clap::{Args, Subcommand};
+use cli::{Declare, Effect::Reads};
 use client::{Result, read_pem_input, read_text_input};
 use mgr_alerts::{Alerts, Destination, Kind, Listed};
 use serde_json::json;
@@ -24,6 +25,7 @@ pub enum AlertVerb {
     /// Add a destination that is told when a health check appears, worsens and clears, or that gets a periodic ping
     Add(Box<Add>),
     /// List the destinations and whether they work, without their secrets
+    #[command(effect = Reads)]
     Ls,
     /// Send a test from the active manager, and wait for the result
     Test(Named),

@@ -4,10 +4,13 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use backup::Source;
 use clap::{Args, Subcommand};
-use cli::{Format, parse_rate};
+use cli::{
+    Connection, Declare,
+    Effect::{Creates, Reads},
+    parse_rate,
+};
 use jobs::Retention;
 use mirror::Resource;
-use types::EntityName;
 
 const SOURCES_HELP: &str = "image:POOL/[NAMESPACE/]IMAGE, volume:FS[/SUBVOLUME], bucket:NAME, objects:POOL for \
                             the objects written with librados, cluster for the monitors' store and the S3 users, or \
@@ -48,26 +51,6 @@ pub struct Family<Verb: Subcommand> {
     pub(crate) connection: Connection,
     #[command(subcommand)]
     pub(crate) verb: Verb,
-}
-
-/// How to reach the cluster, and how to show results.
-#[derive(Debug, Args)]
-pub struct Connection {
-    /// Use this configuration file [default: $IKA_CONFIG, or this host's]
-    #[arg(long, global = true, value_name = "FILE")]
-    pub(crate) config: Option<PathBuf>,
-    /// Authenticate as this entity [default: client.admin]
-    #[arg(long, short = 'n', global = true, value_name = "ENTITY")]
-    pub(crate) name: Option<EntityName>,
-    /// Use this keyring [default: NAME.keyring next to the configuration file]
-    #[arg(long, short = 'k', global = true, value_name = "FILE")]
-    pub(crate) keyring: Option<PathBuf>,
-    /// Set the format of output and errors
-    #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
-    pub(crate) format: Format,
-    /// Give up after a duration such as 2h [default: no limit]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = types::parse_duration)]
-    pub(crate) timeout: Option<Duration>,
 }
 
 /// What opens a repository. An S3 key comes from the environment.
@@ -141,6 +124,7 @@ pub enum RemoteVerb {
         replace: bool,
     },
     /// List the remotes, without their secrets
+    #[command(effect = Reads)]
     Ls,
     /// Forget a remote and its secrets; its backups stay
     Rm {
@@ -153,6 +137,7 @@ pub enum RemoteVerb {
 #[derive(Debug, Subcommand)]
 pub enum BackupVerb {
     /// Back up each source now
+    #[command(effect = Creates)]
     Create {
         #[command(flatten)]
         place: Place,
@@ -165,6 +150,7 @@ pub enum BackupVerb {
         background: Option<String>,
     },
     /// List the backups, oldest first
+    #[command(effect = Reads)]
     Ls {
         #[command(flatten)]
         place: Place,
@@ -173,6 +159,7 @@ pub enum BackupVerb {
         sources: Vec<Source>,
     },
     /// List the files or objects in a backup
+    #[command(effect = Reads)]
     Files {
         #[command(flatten)]
         place: Place,
@@ -182,8 +169,10 @@ pub enum BackupVerb {
         path: Option<String>,
     },
     /// Show the schedules with their last verification, and the newest backup of each source
+    #[command(effect = Reads)]
     Status,
     /// Read backups and check all their data
+    #[command(effect = Reads)]
     Verify {
         #[command(flatten)]
         place: Place,
@@ -329,6 +318,7 @@ pub enum MirrorVerb {
     /// Create a job that sends a pool's primary images, or a primary volume, to another cluster
     Enable(Box<Enable>),
     /// Show the role and the lag of mirrored images and volumes, and of replicated buckets
+    #[command(effect = Reads)]
     Status {
         #[arg(value_name = "RESOURCE", help = format!("Show only these: {RESOURCE_HELP}"))]
         resources: Vec<Resource>,
@@ -373,8 +363,10 @@ pub struct Named {
 #[derive(Debug, Subcommand)]
 pub enum JobVerb {
     /// List the jobs with their state and progress
+    #[command(effect = Reads)]
     Ls,
     /// Show a job's arguments and its last result
+    #[command(effect = Reads)]
     Show(Named),
     /// Stop a job until it is resumed
     Pause(Named),
@@ -390,6 +382,8 @@ pub enum JobVerb {
 
 /// `ika job worker`
 #[derive(Debug, Args)]
+// `--id` names the worker, so this replaces the connection's option.
+#[command(arg = clap::Arg::new("entity_id").long("client-id").hide(true))]
 pub struct WorkerOptions {
     /// The worker's name; `ika daemon job.ID` addresses it [default: the host name]
     #[arg(long, value_name = "ID")]

@@ -1,9 +1,9 @@
 //! Runs one command: its connection, its timeout, signals and its progress bar.
 
-use std::{path::absolute, process::ExitCode, time::Duration};
+use std::{process::ExitCode, time::Duration};
 
 use cli::{Console, Progress, Unit};
-use client::{Cluster, Config, Error, Result};
+use client::{Cluster, Error, Result};
 use jobs::Meter;
 use tokio::{
     sync::OnceCell,
@@ -18,26 +18,6 @@ use crate::{
 /// How long an interrupted command tries to remove its lock from a repository.
 const UNLOCK_MAX: Duration = Duration::from_secs(10);
 
-impl Connection {
-    /// Fails if the command line has options that only a command takes, and not the worker.
-    pub fn check_for_daemon(&self) -> Result<()> {
-        if self.timeout.is_some() || self.format.is_json() {
-            return Err(Error::invalid("--timeout and --format do not apply to a worker; see --log-format"));
-        }
-        Ok(())
-    }
-
-    /// Loads the configuration, and applies `--name` and `--keyring`.
-    pub fn load_config(&self) -> Result<Config> {
-        let mut config = cli::load_config(self.config.as_deref())?;
-        config.name = self.name.clone().unwrap_or(config.name);
-        let keyring = self.keyring.as_ref().map(absolute).transpose();
-        config.keyring =
-            keyring.map_err(|error| Error::invalid(format!("invalid --keyring: {error}")))?.or(config.keyring);
-        Ok(config)
-    }
-}
-
 pub(crate) struct Invocation<'a> {
     pub console: Console,
     connection: &'a Connection,
@@ -47,12 +27,7 @@ pub(crate) struct Invocation<'a> {
 impl Invocation<'_> {
     /// Connects at the first call, so that commands which need no cluster work without one.
     pub async fn cluster(&self) -> Result<&Cluster> {
-        let connect = async || {
-            let cluster = Cluster::connect(&self.connection.load_config()?).await?;
-            self.console.report_waits(&cluster);
-            Ok(cluster)
-        };
-        self.cluster.get_or_try_init(connect).await
+        self.cluster.get_or_try_init(|| self.connection.connect()).await
     }
 }
 
@@ -86,7 +61,7 @@ async fn invoke(
     work: impl AsyncFnOnce(&Invocation<'_>) -> Result<()>,
     interrupted: impl Future<Output = ()>,
 ) -> ExitCode {
-    let call = Invocation { console: Console { format: connection.format }, connection, cluster: OnceCell::new() };
+    let call = Invocation { console: connection.console(), connection, cluster: OnceCell::new() };
     let work = Box::pin(work(&call));
     let outcome = tokio::select! {
         outcome = timeout(connection.timeout.unwrap_or(Duration::MAX), work) => {

@@ -16,7 +16,8 @@ mod text;
 mod worker;
 
 pub use alerts::AlertCommand;
-pub use arguments::{Command, Connection, MirrorCommand, WorkerOptions};
+pub use arguments::{Command, MirrorCommand, WorkerOptions};
+pub use cli::Connection;
 pub use invocation::{run, run_alert, run_mirror};
 pub use restore_all::ServerRestore;
 pub use worker::run_worker;

@@ -5,6 +5,10 @@ use std::{path::PathBuf, time::Duration};
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::values::{parse_seconds, parse_size, parse_timestamp};
+use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+};
 
 /// `ika object`
 #[derive(Debug, Args)]
@@ -24,6 +28,8 @@ pub(crate) struct ObjectArguments {
     /// Place objects by this key instead of by their names
     #[arg(long = "object-locator", global = true, value_name = "KEY", default_value = "")]
     pub locator: String,
+    #[command(flatten)]
+    pub ceph: crate::connection::ceph::CephOptions,
     #[command(subcommand)]
     pub command: ObjectCommand,
 }
@@ -32,8 +38,10 @@ pub(crate) struct ObjectArguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum ObjectCommand {
     /// List all pools
+    #[command(effect = Reads)]
     Lspools,
     /// Show the space usage of each pool
+    #[command(effect = Reads)]
     Df,
     /// Copy all objects of a pool to another pool
     Cppool {
@@ -54,6 +62,7 @@ pub(crate) enum ObjectCommand {
         force: bool,
     },
     /// Export all objects of the pool, or of the snapshot in --snap, to a file; `-` is standard output
+    #[command(effect = Reads)]
     Export {
         /// The file
         #[arg(default_value = "-")]
@@ -86,6 +95,7 @@ pub(crate) enum ObjectCommand {
         offset: Option<u64>,
     },
     /// Fetch an object into a file; `-` is standard output
+    #[command(effect = Reads)]
     Get {
         /// The object, or the name prefix with --recursive
         name: String,
@@ -96,6 +106,7 @@ pub(crate) enum ObjectCommand {
         recursive: bool,
     },
     /// List objects
+    #[command(effect = Reads)]
     Ls {
         /// The output file [default: `-`, standard output]
         file: Option<PathBuf>,
@@ -116,7 +127,7 @@ pub(crate) enum ObjectCommand {
         names: Vec<String>,
     },
     /// Show an object's size and modification time
-    #[command(visible_alias = "stat2")]
+    #[command(effect = Reads, visible_alias = "stat2")]
     Stat {
         /// The object
         name: String,
@@ -130,6 +141,7 @@ pub(crate) enum ObjectCommand {
         timestamp: Option<u64>,
     },
     /// List the extents of an object that hold data
+    #[command(effect = Reads)]
     Mapext {
         /// The object
         name: String,
@@ -161,11 +173,13 @@ pub(crate) enum ObjectCommand {
         size: u64,
     },
     /// List an object's extended attributes (xattrs)
+    #[command(effect = Reads)]
     Listxattr {
         /// The object
         name: String,
     },
     /// Show the value of an xattr
+    #[command(effect = Reads)]
     Getxattr {
         /// The object
         name: String,
@@ -189,16 +203,19 @@ pub(crate) enum ObjectCommand {
         attribute: String,
     },
     /// List an object's omap keys
+    #[command(effect = Reads)]
     Listomapkeys {
         /// The object
         name: String,
     },
     /// List an object's omap keys and values
+    #[command(effect = Reads)]
     Listomapvals {
         /// The object
         name: String,
     },
     /// Show the value of an omap key
+    #[command(effect = Reads)]
     Getomapval {
         /// The object
         name: String,
@@ -238,6 +255,7 @@ pub(crate) enum ObjectCommand {
         names: Vec<String>,
     },
     /// Create an empty object; fail if it already exists
+    #[command(effect = Creates)]
     Create {
         /// The object
         name: String,
@@ -254,6 +272,7 @@ pub(crate) enum ObjectCommand {
         input: Option<String>,
     },
     /// Show the omap header
+    #[command(effect = Reads)]
     Getomapheader {
         /// The object
         name: String,
@@ -284,11 +303,13 @@ pub(crate) enum ObjectCommand {
         target_locator: Option<String>,
     },
     /// List the watchers of an object
+    #[command(effect = Reads)]
     Listwatchers {
         /// The object
         name: String,
     },
     /// Watch an object and print each notification until interrupted
+    #[command(effect = Reads)]
     Watch {
         /// The object
         name: String,
@@ -315,6 +336,7 @@ pub(crate) enum ObjectCommand {
         snapshot: String,
     },
     /// List the pool's snapshots
+    #[command(effect = Reads)]
     Lssnap,
     /// Remove a snapshot of the pool; its space is reclaimed in the background
     Rmsnap {
@@ -329,6 +351,7 @@ pub(crate) enum ObjectCommand {
         snapshot: String,
     },
     /// List an object's clones and their snapshots
+    #[command(effect = Reads)]
     Listsnaps {
         /// The object
         name: String,
@@ -353,11 +376,13 @@ pub(crate) enum ObjectCommand {
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum LockCommand {
     /// List an object's locks
+    #[command(effect = Reads)]
     List {
         /// The object
         name: String,
     },
     /// Show the holders of a lock
+    #[command(effect = Reads)]
     Info {
         /// The object
         name: String,
@@ -365,6 +390,7 @@ pub(crate) enum LockCommand {
         lock: String,
     },
     /// Acquire a lock; it stays held after the command exits
+    #[command(effect = Creates)]
     Get {
         /// The object
         name: String,

@@ -7,6 +7,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+};
+
 /// `ika s3`
 #[derive(Debug, Args)]
 pub(crate) struct S3Arguments {
@@ -18,6 +23,7 @@ pub(crate) struct S3Arguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3Command {
     /// Print shell exports for a user, creating the user if needed: `eval "$(ika s3 env)"`
+    #[command(effect = Creates)]
     Env {
         /// The user's name
         #[arg(long, default_value = "demo")]
@@ -49,6 +55,7 @@ pub(crate) enum S3Command {
     #[command(subcommand)]
     Replication(S3ReplicationCommand),
     /// Follow the requests of all gateways, with the reason for each denial, until Ctrl-C
+    #[command(effect = Reads)]
     Trace {
         /// Show only requests to this bucket
         #[arg(long, value_name = "BUCKET")]
@@ -71,6 +78,7 @@ pub(crate) enum S3Command {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3ReplicationCommand {
     /// Show the pending changes and the last error of each replication rule
+    #[command(effect = Reads)]
     Status,
     /// Let a user's buckets replicate to a remote, with the remote's key
     Allow {
@@ -89,6 +97,7 @@ pub(crate) enum S3ReplicationCommand {
         user: String,
     },
     /// List the remotes that users may replicate to
+    #[command(effect = Reads)]
     Remotes,
     /// Send all versions that a bucket's rules select again, including replicas; only ika skips those that it has
     Resync {
@@ -101,6 +110,7 @@ pub(crate) enum S3ReplicationCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3UserCommand {
     /// Create a user with an access key, and show the key
+    #[command(effect = Creates)]
     Create {
         /// The user's name
         name: String,
@@ -140,6 +150,7 @@ pub(crate) enum S3UserCommand {
         name: String,
     },
     /// List the users
+    #[command(effect = Reads)]
     Ls,
     /// Remove a user that owns no bucket, with its keys and IAM entities
     Rm {
@@ -183,6 +194,7 @@ pub(crate) struct S3KeyScope {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3KeyCommand {
     /// Create an access key for a user, or with --bucket for one bucket, and show it
+    #[command(effect = Creates)]
     Create {
         /// The user's name
         #[arg(required_unless_present = "bucket", conflicts_with_all = ["bucket", "prefix", "read_only", "label"])]
@@ -193,6 +205,7 @@ pub(crate) enum S3KeyCommand {
         key: S3KeyArguments,
     },
     /// List all access keys with their scopes and last use, or those of one user; secrets are not shown
+    #[command(effect = Reads)]
     Ls {
         /// List only the ids of this user's own keys
         user: Option<String>,
@@ -208,8 +221,10 @@ pub(crate) enum S3KeyCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3BucketCommand {
     /// List the buckets with their owners, object counts and sizes
+    #[command(effect = Reads)]
     Ls,
     /// Create a bucket, unless the user already owns it
+    #[command(effect = Creates)]
     Create {
         /// The bucket's name
         bucket: String,
@@ -234,6 +249,7 @@ pub(crate) enum S3BucketCommand {
         user: String,
     },
     /// Check that the data of every listed version exists, and that the bucket's counters are right
+    #[command(effect = Reads, changes_with = ["fix", "remove_damaged"])]
     Check {
         /// The bucket's name
         #[arg(required_unless_present = "all")]

@@ -4,6 +4,11 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+};
+
 /// Commands that configure how the gateways store objects.
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3StorageCommand {
@@ -52,6 +57,7 @@ pub(crate) struct UnreferencedArguments {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3ClassCommand {
     /// List the storage classes with their pools
+    #[command(effect = Reads)]
     Ls,
     /// Store new objects of a class in a pool, creating the class if needed
     Set {
@@ -78,8 +84,10 @@ pub(crate) enum S3ClassCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3KmsCommand {
     /// List the keys, without their secrets
+    #[command(effect = Reads)]
     Ls,
     /// Generate a key that clients can name as their KMS key id
+    #[command(effect = Creates)]
     Create {
         /// The key's name
         name: String,
@@ -105,6 +113,7 @@ pub(crate) enum S3KmsCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3MasterKeyCommand {
     /// Show the name under which `ika config-key` stores the master key
+    #[command(effect = Reads)]
     Show,
     /// Wrap all named keys with a new master key, and remove the old one
     Rotate {
@@ -139,6 +148,7 @@ pub(crate) enum S3LifecycleCommand {
 #[derive(Debug, Subcommand)]
 pub(crate) enum S3OptionCommand {
     /// List the options with their values
+    #[command(effect = Reads)]
     Ls,
     /// Set an option
     Set {

@@ -1,177 +1,106 @@
-//! Telling commands apart by their words, and cutting out what every command takes.
+//! Separates the client's options from the words of a command that clap does not parse.
 
 use std::path::PathBuf;
 
-use clap::ValueEnum;
+use clap::{Arg, Command, CommandFactory, Parser};
+use types::PgId;
 
-use super::{
-    Format, GlobalOptions,
-    values::{parse_entity, parse_seconds},
-};
-use crate::placement_group::{self, PgCommand};
+use crate::Connection;
 
-/// A monitor command with the options that are the client's.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct MonitorCommand {
-    pub global: GlobalOptions,
-    pub words: Vec<String>,
+/// The options that the monitors do not receive.
+#[derive(Debug, Default, Parser)]
+#[command(name = "ika", no_binary_name = true, disable_help_flag = true, args_override_self = true)]
+pub(crate) struct WordOptions {
+    #[command(flatten)]
+    pub connection: Connection,
+    #[arg(long = "in-file", short, value_name = "FILE")]
     pub input: Option<PathBuf>,
+    #[arg(long = "out-file", short, value_name = "FILE")]
     pub output: Option<PathBuf>,
+    #[arg(long, short)]
     pub help: bool,
 }
 
-/// What the words mean, as far as the client must know.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Meaning {
-    /// For the monitors.
-    Monitor(Box<MonitorCommand>),
-    /// The cluster log, as it grows.
-    Watch(GlobalOptions),
-    /// For a daemon of this host.
-    Daemon(Box<MonitorCommand>),
-    /// For the primary of a placement group.
-    Pg(GlobalOptions, PgCommand),
-    /// `osd verify`.
-    Verify,
-    /// Everything else, help included.
-    Own,
+#[derive(Debug, Default)]
+pub(crate) struct Words {
+    /// For [`WordOptions`].
+    pub options: Vec<String>,
+    /// The command, with its name as `all` declares it.
+    pub words: Vec<String>,
 }
 
-/// Cuts the client's options out of the words behind the program's name. A wrong one is a sentence.
-pub(crate) fn understand(arguments: &[String]) -> Result<Meaning, String> {
-    let mut command = MonitorCommand::default();
-    let mut words = arguments.iter();
-    while let Some(word) = words.next() {
-        let (name, value) = match word.split_once('=') {
-            Some((name, value)) if name.starts_with("--") => (name, Some(value.to_owned())),
-            _ => (word.as_str(), None),
-        };
-        let mut value =
-            || value.clone().or_else(|| words.next().cloned()).ok_or_else(|| format!("option {name} requires a value"));
-        match name {
-            "--config" => command.global.config = Some(value()?.into()),
-            "--name" | "-n" => command.global.entity = Some(parse_entity(&value()?)?),
-            "--id" => command.global.entity_id = Some(value()?),
-            "--keyring" | "-k" => command.global.entity_keyring = Some(value()?.into()),
-            "--format" | "-f" => {
-                let text = value()?;
-                command.global.format = Format::from_str(&text, true)
-                    .map_err(|_| format!("invalid format `{text}`: expected plain, json or json-pretty"))?;
-            }
-            "--timeout" => command.global.timeout = Some(parse_seconds(&value()?)?),
-            "--in-file" | "-i" => command.input = Some(value()?.into()),
-            "--out-file" | "-o" => command.output = Some(value()?.into()),
-            "--help" | "-h" => command.help = true,
-            "--" => {
+impl Words {
+    /// Only a whole word is an option: unlike for clap, `-fast` is an argument.
+    pub fn split(all: &Command, arguments: &[String]) -> Self {
+        let (declared, mut rest) = (WordOptions::command(), arguments.iter());
+        let Self { mut options, mut words } = Self::default();
+        while let Some(word) = rest.next() {
+            let (long, has_value) = word.split_once('=').map_or((word.as_str(), false), |(long, _)| (long, true));
+            let flag = |option: &Arg| format!("--{}", option.get_long().unwrap_or_default());
+            let is_short = |option: &Arg| option.get_short().is_some_and(|short| *word == format!("-{short}"));
+            if let Some(option) = declared.get_arguments().find(|option| flag(option) == long || is_short(option)) {
+                let value = if option.get_action().takes_values() && !has_value { rest.next() } else { None };
+                options.push(value.map_or_else(|| word.clone(), |value| format!("{}={value}", flag(option))));
+            } else if word == "--" {
                 // The monitors need the marker only to tell a value that begins with `--` from an option.
-                if !command.words.is_empty() && words.clone().any(|word| word.starts_with("--")) {
-                    command.words.push(word.clone());
+                if !words.is_empty() && rest.clone().any(|word| word.starts_with("--")) {
+                    words.push(word.clone());
                 }
-                command.words.extend(words.by_ref().cloned());
+                words.extend(rest.by_ref().cloned());
+            } else if words.is_empty() {
+                // `ika "osd tree"`: the name of a command never contains whitespace.
+                words.extend(word.split_whitespace().map(str::to_owned));
+            } else {
+                words.push(word.clone());
             }
-            // `ika "osd tree"`: the name of a command never contains whitespace.
-            _ if command.words.is_empty() && !word.starts_with('-') => {
-                command.words.extend(word.split_whitespace().map(str::to_owned));
-            }
-            _ => command.words.push(word.clone()),
         }
-        let first = command.words.first().map(String::as_str);
-        let is_of_pg = first == Some("object") && arguments.iter().any(|word| word.starts_with("list-inconsistent"));
-        if matches!(first, Some("object" | "image" | "rbd" | "s3" | "dashboard" | "affected" | "help")) && !is_of_pg {
-            return Ok(Meaning::Own);
+        // Ceph: `pg 3.1f query`.
+        if let [family, id, verb, ..] = &mut words[..]
+            && family == "pg"
+            && id.parse::<PgId>().is_ok()
+            && all.find_subcommand("pg").is_some_and(|pg| pg.find_subcommand(&verb).is_some())
+        {
+            std::mem::swap(id, verb);
         }
-        if command.words == ["-s"] {
-            command.words = vec!["status".to_owned()];
+        let mut family = all;
+        for word in &mut words {
+            let Some(command) = family.find_subcommand(&word) else { break };
+            (*word, family) = (command.get_name().to_owned(), command);
         }
-        if command.words == ["-w"] || command.words == ["--watch"] {
-            command.words = vec!["watch".to_owned()];
-        }
-    }
-    let words: Vec<&str> = command.words.iter().map(String::as_str).collect();
-    if let Some(of_pg) = placement_group::understand(&words).filter(|_| !command.help) {
-        return Ok(Meaning::Pg(command.global.clone(), of_pg?));
-    }
-    match words[..] {
-        [] => Ok(Meaning::Own),
-        [first, ..] if first.starts_with('-') => Ok(Meaning::Own),
-        // An object whose name begins with `list-inconsistent`.
-        ["object", ..] => Ok(Meaning::Own),
-        ["fs", "check" | "client", ..] | ["fs", "subvolume", "snapshot", ..] => Ok(Meaning::Own),
-        ["osd", "verify", ..] => Ok(Meaning::Verify),
-        ["watch"] if !command.help => Ok(Meaning::Watch(command.global)),
-        ["daemon" | "watch", ..] if command.help => Ok(Meaning::Own),
-        ["daemon", ..] => Ok(Meaning::Daemon(Box::new(command))),
-        _ => Ok(Meaning::Monitor(Box::new(command))),
+        Self { options, words }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
-    fn words(text: &str) -> Vec<String> {
-        text.split_whitespace().map(str::to_owned).collect()
-    }
-
-    fn monitor(text: &str) -> MonitorCommand {
-        match understand(&words(text)) {
-            Ok(Meaning::Monitor(command)) => *command,
-            other => panic!("{text}: {other:?}"),
-        }
+    /// `~` stands for a space within a word.
+    fn split(line: &str) -> (Result<WordOptions, clap::Error>, String) {
+        let given: Vec<String> = line.split(' ').map(|word| word.replace('~', " ")).collect();
+        let Words { options, words } = Words::split(&crate::tree(), &given);
+        (WordOptions::try_parse_from(options), words.join("|"))
     }
 
     #[test]
     fn options_of_the_client_are_cut_out_wherever_they_stand() {
-        let expected = ["osd", "pool", "rm", "demo", "demo", "--yes-i-really-really-mean-it"];
-        for text in [
-            "osd pool rm demo demo --yes-i-really-really-mean-it --format json --timeout=5",
-            "--format=json osd pool --timeout 5 rm demo demo --yes-i-really-really-mean-it",
-            "-f json --timeout 5 osd pool rm demo demo --yes-i-really-really-mean-it",
+        for (line, expected) in [
+            ("osd pool rm a --force --format json --timeout=5", "osd|pool|rm|a|--force"),
+            ("-f plain osd --timeout 5 -f JSON map a -fast", "osd|map|a|-fast"),
+            ("-f json --timeout 5 -s", "status"),
+            ("-w -f json --timeout 5 -o -", "watch"),
+            ("-f json --timeout 5 log -- --help", "log|--|--help"),
+            ("-f json --timeout 5 osd map a -- -f", "osd|map|a|-f"),
+            ("osd~map a ~my~~file -f json --timeout 5", "osd|map|a| my  file"),
+            ("pg 3.1f mark-unfound-lost revert -f json --timeout 5", "pg|mark_unfound_lost|3.1f|revert"),
+            ("pg 3.1f newer -f json --timeout 5", "pg|3.1f|newer"),
         ] {
-            let command = monitor(text);
-            assert_eq!(command.words, expected, "{text}");
-            assert_eq!(command.global.format, Format::Json);
-            assert_eq!(command.global.timeout, Some(Duration::from_secs(5)));
+            let (options, words) = split(line);
+            let Connection { format, timeout, .. } = options.unwrap().connection;
+            assert_eq!((words.as_str(), format.is_json(), timeout.unwrap().as_secs()), (expected, true, 5), "{line}");
         }
-        assert_eq!(monitor("osd setcrushmap -i map").input, Some("map".into()));
-        assert_eq!(monitor("osd getcrushmap -o map").output, Some("map".into()));
-        assert!(monitor("osd pool --help").help);
-        assert_eq!(monitor("-s").words, ["status"]);
-        assert!(matches!(understand(&words("-w -f json")), Ok(Meaning::Watch(global)) if global.format.is_json()));
-        assert_eq!(monitor("log -- --help").words, ["log", "--", "--help"]);
-        assert_eq!(monitor("osd map demo -- -f").words, ["osd", "map", "demo", "-f"]);
-    }
-
-    #[test]
-    fn arguments_keep_their_whitespace() {
-        let given = ["osd map", "demo", " my  file", ""].map(str::to_owned);
-        let Ok(Meaning::Monitor(command)) = understand(&given) else { panic!("not a monitor command") };
-        assert_eq!(command.words, ["osd", "map", "demo", " my  file", ""]);
-    }
-
-    #[test]
-    fn wrong_options_are_a_sentence() {
-        assert!(understand(&words("status --format xml")).unwrap_err().contains("json"));
-        assert!(understand(&words("status --timeout soon")).unwrap_err().contains("seconds"));
-        assert!(understand(&words("status --timeout 0")).unwrap_err().contains("seconds"));
-        assert!(understand(&words("status --config")).unwrap_err().contains("requires a value"));
-    }
-
-    #[test]
-    fn what_is_not_for_the_monitors_is_left_alone() {
-        for text in [
-            "",
-            "--help",
-            "--version",
-            "object -p demo ls",
-            "-f json object -p demo ls",
-            "object -p demo rm list-inconsistent",
-        ] {
-            assert_eq!(understand(&words(text)), Ok(Meaning::Own), "{text}");
+        for wrong in ["status --format xml", "status --timeout soon", "status --timeout 0", "status --config"] {
+            assert!(split(wrong).0.is_err(), "{wrong}");
         }
-        assert_eq!(understand(&words("osd verify demo")), Ok(Meaning::Verify));
-        assert_eq!(understand(&words("osd --format json verify")), Ok(Meaning::Verify));
     }
 }

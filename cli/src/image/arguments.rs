@@ -3,12 +3,11 @@
 use std::process::ExitCode;
 
 use block::{CreateOptions, Defaults, Image, ImageSpec};
-use clap::{Args, Subcommand, builder::PossibleValuesParser};
+use clap::{Arg, Args, Command, Subcommand, builder::PossibleValuesParser};
 use client::Result;
 
 use super::{
     bench::BenchOptions,
-    ceph_options::CephOptions,
     devices::DeviceCommand,
     groups::GroupCommand,
     inspect::InspectCommand,
@@ -23,27 +22,30 @@ use super::{
     trash::TrashCommand,
 };
 
-use crate::{arguments::Format, console::Console};
+use crate::{CommandLine, arguments::Format, connection::ceph::CephOptions, console::Console};
 
 /// The pool of an image whose name has none.
 const POOL_DEFAULT: &str = "rbd";
+const AFTER_HELP: &str = "\
+IMAGE is [POOL/[NAMESPACE/]]NAME, and SNAPSHOT is IMAGE@NAME.
+`--image-id ID` names an image, also in the trash, for info, children, snap ls, rm, purge and unprotect, and trash.";
 
 /// `ika image`
 #[derive(Debug, Args)]
-#[command(after_help = "IMAGE is [POOL/[NAMESPACE/]]NAME, and SNAPSHOT is IMAGE@NAME.")]
+#[command(after_help = AFTER_HELP)]
 pub(crate) struct ImageArguments {
     #[command(flatten)]
     pub(super) scope: Scope,
     #[command(flatten)]
-    pub(super) ceph: CephOptions,
+    pub ceph: CephOptions,
     #[command(subcommand)]
     pub(super) command: ImageCommand,
 }
 
 impl ImageArguments {
-    /// Records that the command was called `rbd`.
-    pub(crate) fn note_ceph_name(&mut self) {
-        self.ceph.follow_environment();
+    /// Notes what only the words of the line say.
+    pub(crate) fn note(&mut self, line: &CommandLine) {
+        self.scope.is_by_id = is_by_id(line);
     }
 
     /// Runs the command, unless it needs a connection to the cluster.
@@ -71,6 +73,9 @@ pub(super) struct Scope {
     /// Indent JSON, like `--format json-pretty`
     #[arg(long, global = true)]
     pub pretty_format: bool,
+    /// The command's image is an id.
+    #[arg(skip)]
+    pub is_by_id: bool,
 }
 
 impl Scope {
@@ -200,4 +205,46 @@ pub(super) struct Destination {
 pub(super) fn parse_image_size(text: &str) -> Result<u64> {
     let has_unit = !text.trim_end().ends_with(|last: char| last.is_ascii_digit());
     if has_unit { types::parse_size(text) } else { types::parse_size(&format!("{text}M")) }
+}
+
+fn has_flag(line: &CommandLine, flag: &str) -> bool {
+    let mut words = line.leading.iter().chain(&line.rest).filter_map(|word| word.to_str()?.strip_prefix("--"));
+    words.any(|word| word.split('=').next() == Some(flag))
+}
+
+/// Ceph: these commands take `--image-id`, with which they also reach an image in the trash.
+fn is_by_id(line: &CommandLine) -> bool {
+    let name: Vec<&str> = line.name.iter().filter_map(|word| word.to_str()).collect();
+    has_flag(line, "image-id")
+        && matches!(
+            name[..],
+            [_, "info" | "children"]
+                | [_, "snap", "ls" | "list" | "rm" | "remove" | "purge" | "unprotect"]
+                | [_, "trash", "rm" | "remove" | "restore"]
+        )
+}
+
+/// Turns the positional arguments into the flags `--image`, `--image-id`, `--dest`, `--path` and `--group`, where `line`
+/// uses those.
+pub(crate) fn with_named_arguments(command: Command, line: &CommandLine) -> Command {
+    let is_used = |flag: &str| has_flag(line, flag);
+    let is_image = |argument: &Arg| ["image", "snapshot", "source", "new_image"].contains(&argument.get_id().as_str());
+    let has_only_a_destination = command.get_name() == "import" && is_used("dest");
+    let first_flag = if is_by_id(line) { "image-id" } else { "image" };
+    let mut image_flags = [first_flag, "dest"].into_iter().skip(has_only_a_destination.into());
+    let command = command.mut_args(|argument| {
+        let flag = match argument.get_id().as_str() {
+            _ if !argument.is_positional() => None,
+            "path" => Some("path"),
+            "group" => Some("group"),
+            "image_id" => Some("image-id"),
+            _ if is_image(&argument) => image_flags.next(),
+            _ => None,
+        };
+        match flag.filter(|flag| is_used(flag)) {
+            Some(flag) => argument.long(flag),
+            None => argument,
+        }
+    });
+    command.mut_subcommands(|subcommand| with_named_arguments(subcommand, line))
 }

@@ -17,6 +17,8 @@ use serde_json::json;
 
 use super::{arguments::Scope, session::Session};
 use crate::{
+    Declare,
+    Effect::Reads,
     console::Console,
     figures::{Side, listing},
 };
@@ -37,6 +39,7 @@ pub(super) enum DeviceCommand {
         force: bool,
     },
     /// List the images that are mapped on this host
+    #[command(effect = Reads)]
     Showmapped,
 }
 

@@ -7,6 +7,8 @@ use serde_json::json;
 
 use super::session::Session;
 use crate::{
+    Declare,
+    Effect::{Creates, Reads},
     figures::{Side::Left, listing},
     progress::Unit,
 };
@@ -14,12 +16,13 @@ use crate::{
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupCommand {
     /// Create an empty group
+    #[command(effect = Creates)]
     Create {
         /// The group, as [POOL/[NAMESPACE/]]NAME
         group: String,
     },
     /// List the groups of a pool
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The pool [default: that of --pool]
         #[arg(value_name = "POOL[/NAMESPACE]")]
@@ -56,7 +59,7 @@ pub(super) enum MemberCommand {
         image: String,
     },
     /// List a group's images
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The group, as [POOL/[NAMESPACE/]]NAME
         group: String,
@@ -74,12 +77,13 @@ pub(super) enum MemberCommand {
 #[derive(Debug, Subcommand)]
 pub(super) enum GroupSnapshotCommand {
     /// Take a snapshot of all images at one instant, also while they are in use
+    #[command(effect = Creates)]
     Create {
         /// The snapshot, as GROUP@NAME
         group: String,
     },
     /// List a group's snapshots, oldest first
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The group, as [POOL/[NAMESPACE/]]NAME
         group: String,

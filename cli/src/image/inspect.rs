@@ -6,15 +6,19 @@ use client::{ErrorCode, ErrorKind, Result};
 use serde_json::{Value, json};
 
 use super::session::{Session, timestamp};
-use crate::figures::{
-    Side::{Left, Right},
-    bytes, listing,
+use crate::{
+    Declare,
+    Effect::Reads,
+    figures::{
+        Side::{Left, Right},
+        bytes, listing,
+    },
 };
 
 #[derive(Debug, Subcommand)]
 pub(super) enum InspectCommand {
     /// List images
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// Where to look [default: that of --pool and --namespace]
         #[arg(value_name = "POOL[/NAMESPACE]")]
@@ -24,12 +28,13 @@ pub(super) enum InspectCommand {
         long: bool,
     },
     /// Show the size, layout and parent of an image or snapshot
+    #[command(effect = Reads)]
     Info {
         /// An image or a snapshot
         image: String,
     },
     /// Show the space that images and their snapshots use, in whole objects
-    #[command(visible_alias = "disk-usage")]
+    #[command(effect = Reads, visible_alias = "disk-usage")]
     Du {
         /// An image or a snapshot [default: all images of the pool]
         image: Option<String>,
@@ -38,6 +43,7 @@ pub(super) enum InspectCommand {
         exact: bool,
     },
     /// List the ranges that were written, or that changed since a snapshot
+    #[command(effect = Reads)]
     Diff {
         /// An image or a snapshot
         image: String,
@@ -49,6 +55,7 @@ pub(super) enum InspectCommand {
         whole_object: bool,
     },
     /// List the clones of an image or snapshot
+    #[command(effect = Reads)]
     Children {
         /// An image or a snapshot
         image: String,
@@ -57,6 +64,7 @@ pub(super) enum InspectCommand {
         all: bool,
     },
     /// List the clients that have an image open, and show its migration
+    #[command(effect = Reads)]
     Status {
         /// The image
         image: String,

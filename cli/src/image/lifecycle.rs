@@ -9,11 +9,16 @@ use super::{
     arguments::{Destination, Layout, parse_image_size},
     session::Session,
 };
-use crate::figures::{Side, listing};
+use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+    figures::{Side, listing},
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LifecycleCommand {
     /// Create an empty image; it takes space only as it is written
+    #[command(effect = Creates)]
     Create {
         /// The new image
         image: String,
@@ -105,13 +110,14 @@ pub(super) enum PoolCommand {
 #[derive(Debug, Subcommand)]
 pub(super) enum NamespaceCommand {
     /// Create a namespace
+    #[command(effect = Creates)]
     Create {
         /// The namespace [default: that of --pool and --namespace]
         #[arg(value_name = "POOL/NAMESPACE")]
         spec: Option<String>,
     },
     /// List the namespaces of a pool
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The pool [default: that of --pool]
         #[arg(value_name = "POOL")]

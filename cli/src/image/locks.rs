@@ -6,7 +6,11 @@ use client::{Result, classes::lock::LockKind};
 use serde_json::json;
 
 use super::session::{Session, timestamp};
-use crate::figures::{Side::Left, table};
+use crate::{
+    Declare,
+    Effect::Reads,
+    figures::{Side::Left, table},
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum LockCommand {
@@ -21,7 +25,7 @@ pub(super) enum LockCommand {
         shared: Option<String>,
     },
     /// Show the clients that hold an image's locks
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The image
         image: String,

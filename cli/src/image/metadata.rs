@@ -5,11 +5,16 @@ use client::{Error, Result};
 use serde_json::json;
 
 use super::session::Session;
-use crate::figures::{Side::Left, listing};
+use crate::{
+    Declare,
+    Effect::Reads,
+    figures::{Side::Left, listing},
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MetadataCommand {
     /// Show the value of a key
+    #[command(effect = Reads)]
     Get {
         /// The image
         image: String,
@@ -27,7 +32,7 @@ pub(super) enum MetadataCommand {
         value: String,
     },
     /// List all keys and values
-    #[command(visible_alias = "ls")]
+    #[command(effect = Reads, visible_alias = "ls")]
     List {
         /// The image
         image: String,

@@ -10,7 +10,7 @@ use super::{
     arguments::{Destination, Layout},
     session::Session,
 };
-use crate::progress::Unit;
+use crate::{Declare, Effect::Reads, progress::Unit};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum MigrationCommand {
@@ -32,6 +32,7 @@ pub(super) enum MigrationCommand {
     /// Return to the source, with all changes to the new image; no client may have that open
     Abort(Migrated),
     /// Show the images and the state of a migration
+    #[command(effect = Reads)]
     Status(Migrated),
 }
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use tokio::time::MissedTickBehavior;
 
 use super::session::{Session, timestamp};
-use crate::{figures::bytes, progress::Unit};
+use crate::{Declare, Effect::Reads, figures::bytes, progress::Unit};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(366 * 86_400);
@@ -53,6 +53,7 @@ pub(super) struct RunOptions {
 #[derive(Debug, Subcommand)]
 pub(super) enum RoleCommand {
     /// Show an image's role and its newest mirror snapshot
+    #[command(effect = Reads)]
     Status {
         /// The image
         image: String,

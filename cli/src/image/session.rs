@@ -112,7 +112,13 @@ impl Session {
 
     async fn open_with(&self, spec: &ImageSpec, options: OpenOptions) -> Result<Image> {
         let options = OpenOptions { snapshot: spec.snapshot.clone(), ..options };
-        Ok(self.track(self.images(spec).await?.open(&spec.image, &options).await?))
+        let (images, name) = (self.images(spec).await?, &spec.image);
+        let opened = if self.scope.is_by_id {
+            images.open_by_id(name, &options).await
+        } else {
+            images.open(name, &options).await
+        };
+        Ok(self.track(opened?))
     }
 
     /// Notes an image that [`clean_up`](Self::clean_up) closes.

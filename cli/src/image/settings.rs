@@ -6,7 +6,11 @@ use client::{Error, Result};
 use serde_json::json;
 
 use super::session::Session;
-use crate::figures::{Side::Left, table};
+use crate::{
+    Declare,
+    Effect::Reads,
+    figures::{Side::Left, table},
+};
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SettingsCommand {
@@ -51,6 +55,7 @@ pub(super) enum ConfigLevel {
 #[derive(Debug, Subcommand)]
 pub(super) enum PoolConfigCommand {
     /// Show a stored option
+    #[command(effect = Reads)]
     Get {
         /// The pool
         #[arg(value_name = "POOL")]
@@ -78,7 +83,7 @@ pub(super) enum PoolConfigCommand {
         key: String,
     },
     /// List the I/O limits and the stored options
-    #[command(visible_alias = "ls")]
+    #[command(effect = Reads, visible_alias = "ls")]
     List {
         /// The pool
         #[arg(value_name = "POOL")]
@@ -89,6 +94,7 @@ pub(super) enum PoolConfigCommand {
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
     /// Show a stored option
+    #[command(effect = Reads)]
     Get {
         /// The image
         image: String,
@@ -113,7 +119,7 @@ pub(super) enum ConfigCommand {
         key: String,
     },
     /// List the I/O limits and the stored options
-    #[command(visible_alias = "ls")]
+    #[command(effect = Reads, visible_alias = "ls")]
     List {
         /// The image
         image: String,

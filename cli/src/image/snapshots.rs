@@ -6,21 +6,25 @@ use client::{Error, ErrorCode, Result};
 use serde_json::json;
 
 use super::session::{Session, timestamp};
-use crate::figures::{
-    Side::{Left, Right},
-    bytes, listing,
+use crate::{
+    Declare,
+    Effect::{Creates, Reads},
+    figures::{
+        Side::{Left, Right},
+        bytes, listing,
+    },
 };
 
 #[derive(Debug, Subcommand)]
 pub(super) enum SnapshotCommand {
     /// Create a snapshot, also while the image is in use
-    #[command(visible_alias = "add")]
+    #[command(effect = Creates, visible_alias = "add")]
     Create {
         /// The new snapshot
         snapshot: String,
     },
     /// List an image's snapshots, oldest first
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// The image
         image: String,

@@ -13,12 +13,17 @@ use super::{
     session::Session,
 };
 use crate::{
+    Declare,
+    Effect::Reads,
+    console::Console,
     files::{Sink, Source},
     progress::Unit,
 };
 
 /// An image that is imported from a stream of unknown length grows in steps of at least this size.
 const GROWTH_BYTES_MIN: u64 = 1 << 30;
+/// The first bytes of disk formats that are not raw. Programs such as Glance store these files on purpose.
+const CONTAINERS: [(&[u8], &str); 3] = [(b"QFI\xfb", "qcow2"), (b"KDMV", "VMDK"), (b"vhdxfile", "VHDX")];
 
 #[derive(Debug, Subcommand)]
 pub(super) enum TransferCommand {
@@ -28,7 +33,7 @@ pub(super) enum TransferCommand {
     /// Copy an image with its snapshots
     #[command(subcommand)]
     Deep(DeepCommand),
-    /// Create an image from a file; ranges of zeroes take no space
+    /// Create an image from a raw file; ranges of zeroes take no space
     Import {
         /// A file, a block device, or - for standard input
         path: PathBuf,
@@ -43,6 +48,7 @@ pub(super) enum TransferCommand {
         layout: Layout,
     },
     /// Write an image or a snapshot to a sparse file
+    #[command(effect = Reads)]
     Export {
         /// An image or a snapshot
         image: String,
@@ -53,6 +59,7 @@ pub(super) enum TransferCommand {
         export_format: ExportFormat,
     },
     /// Write the changes since a snapshot as a diff, for incremental backups
+    #[command(effect = Reads)]
     ExportDiff {
         /// An image or a snapshot
         image: String,
@@ -146,7 +153,7 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             let mut source = Source::open(&path).await?;
             if export_format == ExportFormat::Raw {
                 let size = source.size.unwrap_or(0);
-                let fill = async |image: &Image| import_raw(&mut source, image, &progress).await;
+                let fill = async |image: &Image| import_raw(&mut source, image, session.console, &progress).await;
                 return session.create_filled(&spec, size, &layout, None, fill).await;
             }
             let mut reader = StreamReader::new(source.reader());
@@ -196,13 +203,24 @@ pub(super) async fn merge(options: &MergeOptions) -> Result<()> {
     sink.finish_durably().await
 }
 
-async fn import_raw(source: &mut Source, image: &Image, progress: block_transfer::Progress<'_>) -> Result<()> {
+async fn import_raw(
+    source: &mut Source,
+    image: &Image,
+    console: Console,
+    progress: block_transfer::Progress<'_>,
+) -> Result<()> {
     let (mut writer, mut offset) = (ImageWriter::new(image), 0);
     loop {
         offset += source.skip_hole().await?;
         let chunk = source.chunk().await?;
         if chunk.is_empty() {
             break;
+        }
+        if let Some((_, format)) = CONTAINERS.iter().find(|(magic, _)| offset == 0 && chunk.starts_with(magic)) {
+            console.remark(&format!(
+                "warning: this is a {format} file, and is stored unchanged; a guest needs the output of \
+                 `qemu-img convert -O raw`"
+            ));
         }
         let end = offset + chunk.len() as u64;
         if end > image.size() {

@@ -14,6 +14,8 @@ use time::{
 
 use super::session::{Session, timestamp};
 use crate::{
+    Declare,
+    Effect::Reads,
     figures::{Side::Left, listing},
     progress::Unit,
 };
@@ -30,7 +32,7 @@ pub(super) enum TrashCommand {
         expires_at: Option<When>,
     },
     /// List the images in the trash
-    #[command(visible_alias = "list")]
+    #[command(effect = Reads, visible_alias = "list")]
     Ls {
         /// Where to look [default: that of --pool and --namespace]
         #[arg(value_name = "POOL[/NAMESPACE]")]

@@ -6,7 +6,7 @@ use cli_text::{new_lines, text};
 use client::{Cluster, CommandArguments, Result};
 use serde_json::Value;
 
-use crate::console::Console;
+use crate::call::Call;
 
 /// How often new lines are asked for.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -14,7 +14,10 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 const LINES_LOOKED_AT: usize = 200;
 
 /// Shows the cluster at a glance, and then its log for as long as somebody looks.
-pub(crate) async fn watch(cluster: &Cluster, console: Console) -> Result<()> {
+pub(crate) async fn watch(call: &Call<'_>) -> Result<()> {
+    let [] = call.arguments()?;
+    // Unlike the call's own connection, this one outlasts the loss of the quorum.
+    let (cluster, console) = (&call.options.connection.connect().await?, call.console);
     let mut glance = ask(cluster, "status").await?;
     backup::Status::add_to(cluster, &mut glance).await;
     let status = text(&["status"], "", &glance)?;

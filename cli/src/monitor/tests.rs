@@ -27,3 +27,20 @@ fn a_file_with_keys_is_for_its_owner_alone() {
     assert_eq!(std::fs::read(&path).expect("read"), b"key");
     assert_eq!(std::fs::metadata(&path).expect("there").permissions().mode() & 0o777, 0o600);
 }
+
+#[test]
+fn only_a_reply_without_secrets_or_names_is_public() {
+    let row = |prefix: &str, perm: &str| {
+        let row = json!({ "prefix": prefix, "usage": "", "help": "", "changes": false, "arguments": [], "perm": perm });
+        serde_json::from_value::<super::Description>(row).unwrap()
+    };
+    let table = [
+        row("osd getmap", "r"),
+        row("auth get", "rx"),
+        row("config-key get", "r"),
+        row("log last", "r"),
+        row("report", "r"),
+    ];
+    let public = table.each_ref().map(|row| super::is_public(&table, &row.prefix.split(' ').collect::<Vec<_>>()));
+    assert_eq!(public, [true, false, false, false, false]);
+}

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use super::OPERATIONS_AT_ONCE;
 use crate::{
     console::Console,
-    dependent_images, figures,
+    figures,
+    monitor::describe_commands,
     progress::{Progress, Unit},
 };
 
@@ -25,7 +26,13 @@ pub(super) fn list(cluster: &Cluster, console: Console) -> Result<()> {
 /// Refuses the removal of many objects from a pool that a service uses.
 pub(super) async fn check_unused(cluster: &Cluster, pool: &Pool, console: Console) -> Result<()> {
     let name = pool.name();
-    let Some(user) = Box::pin(dependent_images::find_user(cluster, name, console)).await? else { return Ok(()) };
+    let mut user = block::announced_user(cluster, &describe_commands(cluster).await?, name).await?;
+    if user.is_none() {
+        let search = block::find_dependent(cluster, name).await;
+        search.warnings.iter().for_each(|warning| console.remark(&format!("warning: {warning}")));
+        user = search.image;
+    }
+    let Some(user) = user else { return Ok(()) };
     let message = format!("pool '{name}' is in use by {user}; add --force to remove its objects anyway");
     Err(Error::coded(types::ErrorCode::Busy, message))
 }

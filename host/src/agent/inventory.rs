@@ -66,7 +66,7 @@ pub(crate) fn devices(folder: &Folder, verdicts: &Verdicts) -> Vec<Device> {
     let sysfs = Path::new("/sys/class/block");
     let mut devices = Vec::new();
     for osd in folder.osds() {
-        let path = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), canonical);
+        let path = folder.medium(osd).device().map_or_else(|| folder.shown_block_path(osd), canonical);
         let name = path.strip_prefix("/dev").ok().map(|name| name.to_string_lossy().replace('/', "!"));
         let mut device = name.and_then(|name| describe(&sysfs.join(name), &mounts)).unwrap_or_else(|| {
             let file = path.clone();

@@ -156,6 +156,16 @@ impl Server {
         mounts::check_mounted(&directories::resolve(directory)?)
     }
 
+    /// Whether `directory` holds a server of which no process runs or is starting, and which has all these monitors.
+    #[doc(hidden)]
+    pub fn is_stopped(directory: &Path, monitors: &[SocketAddr]) -> bool {
+        let has_all = |folder: &Folder| monitors.iter().all(|wanted| folder.monitors().any(|(_, own)| own == *wanted));
+        let is_server = |folder: Folder| folder.managed().is_some_and(|managed| !managed.systemd) && has_all(&folder);
+        Folder::snapshot(directory).is_ok_and(is_server)
+            && File::open(directory.join("agent.lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok())
+            && running_daemons(directory).is_empty()
+    }
+
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
         directories::check_responding(&options)?;

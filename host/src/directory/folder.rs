@@ -371,6 +371,12 @@ impl Folder {
         self.osd_path(osd).join("block")
     }
 
+    /// [`block_path`](Self::block_path) on the disk that holds the file. It does not access that disk, which may hang.
+    pub(crate) fn shown_block_path(&self, osd: OsdId) -> PathBuf {
+        let linked = fs::read_link(self.osd_path(osd));
+        linked.map_or_else(|_| self.block_path(osd), |directory| self.path.join(directory).join("block"))
+    }
+
     /// Where a daemon's process is written down.
     pub fn run_path(&self, daemon: &str) -> PathBuf {
         // Scripts take each entry of `run` for a daemon of the cluster.

@@ -1,16 +1,18 @@
 //! Arguments of `ika disk`.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use cli::Format;
-use types::{EntityName, OsdId};
+use cli::{Declare, Effect::Reads};
+use types::OsdId;
 
-use super::parse_size;
+use super::{host::Directory, parse_size};
 
 /// `ika disk`
 #[derive(Debug, Args)]
 pub struct Disk {
+    #[command(flatten)]
+    pub directory: Directory,
     /// The subcommand
     #[command(subcommand)]
     pub verb: DiskVerb,
@@ -20,7 +22,8 @@ pub struct Disk {
 #[derive(Debug, Subcommand)]
 pub enum DiskVerb {
     /// List this host's OSDs with their devices, and why any of them cannot start
-    Ls(Host),
+    #[command(effect = Reads)]
+    Ls,
     /// Replace the disk of an OSD: add an OSD on the new disk, move the data, then remove the old OSD
     Replace(Replace),
     /// Remove the disk of an OSD: move its data to other OSDs, then purge the OSD and erase its label
@@ -35,26 +38,9 @@ pub struct Adopt {
     /// The OSD, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     pub osd: OsdId,
-    /// Options of every disk command
-    #[command(flatten)]
-    pub host: Host,
     /// Look for the OSD's partitions on this disk; may be repeated [default: the disks that the kernel reports]
     #[arg(long, value_name = "PATH")]
     pub device: Vec<PathBuf>,
-    /// The keyring of client.admin [default: client.admin.keyring in the cluster directory]
-    #[arg(long, short = 'k', value_name = "FILE")]
-    pub keyring: Option<PathBuf>,
-}
-
-/// Options of every disk command.
-#[derive(Debug, Args)]
-pub struct Host {
-    /// The cluster directory of this host
-    #[arg(long, value_name = "DIR", default_value = "ika-data")]
-    pub data: PathBuf,
-    /// Output format
-    #[arg(long, short = 'f', value_enum, value_name = "FORMAT", default_value = "plain")]
-    pub format: Format,
 }
 
 /// `ika disk retire`
@@ -63,21 +49,9 @@ pub struct Retire {
     /// The OSD, such as 3 or osd.3
     #[arg(value_name = "OSD", value_parser = parse_osd)]
     pub osd: OsdId,
-    /// Options of every disk command
-    #[command(flatten)]
-    pub host: Host,
     /// Run all checks and show the plan without changing anything
     #[arg(long)]
     pub dry_run: bool,
-    /// Stop waiting after a duration such as 2h; repeating the command continues [default: no limit]
-    #[arg(long, value_name = "DURATION", value_parser = types::parse_duration)]
-    pub timeout: Option<Duration>,
-    /// The user that sends the monitor commands [default: client.admin]
-    #[arg(long, short = 'n', value_name = "ENTITY")]
-    pub name: Option<EntityName>,
-    /// That user's keyring [default: NAME.keyring in the cluster directory]
-    #[arg(long, short = 'k', value_name = "FILE")]
-    pub keyring: Option<PathBuf>,
 }
 
 /// `ika disk replace`

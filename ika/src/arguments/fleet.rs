@@ -1,32 +1,9 @@
 //! Arguments of the commands for managed hosts: `ika host`, `ika device` and `ika upgrade`.
 
-use std::{net::IpAddr, path::PathBuf, time::Duration};
+use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, Subcommand};
-use cli::Format;
-use types::EntityName;
-
-use super::parse_duration;
-
-/// How a command reaches the cluster and shows its result.
-#[derive(Debug, Args)]
-pub struct Connection {
-    /// Use this configuration file [default: $IKA_CONFIG, or this host's]
-    #[arg(long, global = true, value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Authenticate as this entity [default: client.admin]
-    #[arg(long, short = 'n', global = true, value_name = "ENTITY")]
-    pub name: Option<EntityName>,
-    /// Use this keyring [default: NAME.keyring next to the configuration file]
-    #[arg(long, short = 'k', global = true, value_name = "FILE")]
-    pub keyring: Option<PathBuf>,
-    /// Set the format of output and errors
-    #[arg(long, short = 'f', global = true, value_enum, value_name = "FORMAT", default_value = "plain")]
-    pub format: Format,
-    /// Stop waiting after a duration such as 2h; repeating the command continues [default: no limit]
-    #[arg(long, global = true, value_name = "DURATION", value_parser = parse_duration)]
-    pub timeout: Option<Duration>,
-}
+use cli::{Connection, Declare, Effect::Reads};
 
 /// `ika host`
 #[derive(Debug, Args)]
@@ -41,6 +18,7 @@ pub struct Host {
 #[derive(Debug, Subcommand)]
 pub enum HostVerb {
     /// List the hosts with their state and daemons
+    #[command(effect = Reads)]
     Ls,
     /// Move a host's data and roles to other hosts, and wait until it can be removed
     Drain(Named),
@@ -60,6 +38,7 @@ pub enum HostVerb {
     /// Restart this host's daemons on another address, or with other monitor addresses; needs no quorum
     SetAddress(SetAddress),
     /// Show, set or remove the address that moves to a working host, for S3, the dashboard and NFS
+    #[command(effect = Reads)]
     FloatingAddress {
         #[command(subcommand)]
         verb: Option<FloatingVerb>,
@@ -105,17 +84,17 @@ pub struct SetAddress {
     /// The new addresses of all monitors, separated by commas, if the known ones no longer lead to a quorum
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
     pub mon: Vec<String>,
-    /// The cluster directory of this host
-    #[arg(long, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
-    pub data: PathBuf,
+    /// The cluster directory [default: /var/lib/ika, or else that of the configuration file]
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<PathBuf>,
 }
 
 /// `ika host options`
 #[derive(Debug, Args)]
 pub struct DaemonOptions {
-    /// The cluster directory of this host
-    #[arg(long, global = true, value_name = "DIR", default_value = local::hosts::SYSTEM_DIRECTORY)]
-    pub data: PathBuf,
+    /// The cluster directory [default: /var/lib/ika, or else that of the configuration file]
+    #[arg(long, global = true, value_name = "DIR")]
+    pub data: Option<PathBuf>,
     #[command(subcommand)]
     pub verb: OptionsVerb,
 }
@@ -124,8 +103,9 @@ pub struct DaemonOptions {
 #[derive(Debug, Subcommand)]
 pub enum OptionsVerb {
     /// List the extra options of this host's daemons
+    #[command(effect = Reads)]
     Ls,
-    /// Replace the extra options of a role or a daemon on this host: `ika host options set osd -- --memory 4G`
+    /// Replace the extra options of a role or a daemon on this host, apart from its certificate: `ika host options set osd -- --memory 4G`
     Set {
         #[command(flatten)]
         change: OptionsChange,
@@ -160,7 +140,7 @@ pub enum Maintenance {
 /// The host that a command applies to.
 #[derive(Debug, Args)]
 pub struct Named {
-    /// The host's name, as `ika host ls` shows it
+    /// The host's name, as `ika host ls` shows it; except for `rm`, a rack or a room stands for all its hosts
     #[arg(value_name = "HOST")]
     pub host: String,
 }
@@ -178,6 +158,7 @@ pub struct Device {
 #[derive(Debug, Subcommand)]
 pub enum DeviceVerb {
     /// List the disks of all hosts, or of one, with their class, use and SMART state
+    #[command(effect = Reads)]
     Ls {
         /// Show only this host
         #[arg(value_name = "HOST")]
@@ -207,6 +188,7 @@ pub enum UpgradeVerb {
         accept_downtime: bool,
     },
     /// Show the restarts that remain
+    #[command(effect = Reads)]
     Status,
     /// Make the upgrade wait before its next restart
     Pause,

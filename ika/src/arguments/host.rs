@@ -3,6 +3,7 @@
 use std::{net::IpAddr, path::PathBuf};
 
 use clap::{Args, ValueEnum};
+use cli::Connection;
 
 use super::{disk::Storage, parse_size};
 
@@ -112,6 +113,12 @@ pub struct HostSetup {
     /// Name of this host in the CRUSH hierarchy [default: the hostname]
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
+    /// The CRUSH buckets above this host, such as room=a,rack=r1 [default: those of the token, if any]
+    #[arg(long, value_name = "LOCATION")]
+    pub location: Option<String>,
+    /// Create the buckets of --location that do not exist; `ika init` always does
+    #[arg(long, requires = "location")]
+    pub create_location: bool,
     /// IP address or DNS name to listen on; `ika init` needs it [default: the address on the route to the monitors]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
@@ -139,16 +146,25 @@ impl HostSetup {
     /// Whether an option is given that only a managed host has.
     pub fn needs_agent(&self) -> bool {
         let has_port = self.mon_port.or(self.s3_port).or(self.dashboard_port).is_some();
-        has_port || self.supervisor.is_some() || self.role.iter().any(|role| role != "osd")
+        has_port || self.location.is_some() || self.supervisor.is_some() || self.role.iter().any(|role| role != "osd")
     }
+}
+
+/// The options of a command that works on a cluster directory.
+#[derive(Debug, Args)]
+pub struct Directory {
+    /// The cluster directory [default: that of --config; ika-data; /var/lib/ika; or else that of $IKA_CONFIG]
+    #[arg(long, global = true, value_name = "DIR", conflicts_with = "config")]
+    pub data: Option<PathBuf>,
+    #[command(flatten)]
+    pub connection: Connection,
 }
 
 /// `ika down`
 #[derive(Debug, Args)]
 pub struct Down {
-    /// The cluster directory
-    #[arg(long, value_name = "DIR", default_value = "ika-data")]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub directory: Directory,
     /// Stop only these daemons, such as osd.3, separated by commas
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub only: Vec<String>,

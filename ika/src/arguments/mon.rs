@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use clap::{Args, Subcommand};
+use cli::{Declare, Effect::Creates};
 
 use super::{daemon::Daemon, unless_empty};
 
@@ -20,6 +21,7 @@ pub enum MonVerb {
     /// Run a monitor until it receives SIGTERM or SIGINT
     Run(RunMon),
     /// Create the data directory of a cluster's first monitor, or with --join of an additional monitor
+    #[command(effect = Creates)]
     Create(CreateMon),
     /// Recover from a lost quorum: create a new first monitor from a surviving monitor, a backup or OSDs
     Rebuild(RebuildMon),

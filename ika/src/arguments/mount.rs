@@ -3,20 +3,18 @@
 use std::{
     ffi::OsString,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use anyhow::{Result, bail, ensure};
 use clap::Args;
-use types::EntityName;
-
-use super::parse_duration;
+use cli::Connection;
 
 /// Sets [`Mount::detached`] without changing the command line, which mount(8) may have composed.
 pub const DETACHED_VARIABLE: &str = "IKA_MOUNT_DETACHED";
 
 /// `ika mount`
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("format", |option| option.short(None)), mut_arg("timeout", |option| option.default_value("60s")))]
 pub struct Mount {
     /// The file system, optionally with a directory or subvolume in it, such as home:/volumes/alice
     #[arg(value_name = "NAME[:PATH]")]
@@ -27,18 +25,8 @@ pub struct Mount {
     /// Options of mount(8) such as ro, suid or allow_other; intr, nocache, nowsync, wsync, cache_size=, config=, name=, keyring=, log= and timeout=
     #[arg(long, short, value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// The cluster configuration file [default: $IKA_CONFIG, or ika.toml in ika-data, /etc/ika or /var/lib/ika]
-    #[arg(long, value_name = "FILE")]
-    pub config: Option<PathBuf>,
-    /// Authenticate as this entity [default: `name` in the configuration file, or client.admin]
-    #[arg(long, short, value_name = "ENTITY")]
-    pub name: Option<EntityName>,
-    /// Read the key from this file [default: NAME.keyring beside the configuration file]
-    #[arg(long, short, value_name = "FILE")]
-    pub keyring: Option<PathBuf>,
-    /// Fail if the monitors and a metadata server have not replied after this time
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = parse_duration)]
-    pub timeout: Duration,
+    #[command(flatten)]
+    pub connection: Connection,
     /// Append log lines to this file [default: log/mount.log beside the configuration file if `log` exists]
     #[arg(long, value_name = "FILE")]
     pub log: Option<PathBuf>,
@@ -70,12 +58,12 @@ impl Mount {
         mount.allow_other = nix::unistd::geteuid().is_root();
         for option in std::mem::take(&mut self.options) {
             match option.split_once('=') {
-                Some(("config", path)) => self.config = Some(path.into()),
-                Some(("keyring", path)) => self.keyring = Some(path.into()),
+                Some(("config", path)) => self.connection.config = Some(path.into()),
+                Some(("keyring", path)) => self.connection.entity_keyring = Some(path.into()),
                 Some(("log", path)) => self.log = Some(path.into()),
-                Some(("name", name)) if name.starts_with("client.") => self.name = Some(name.parse()?),
-                Some(("name" | "id", id)) => self.name = Some(format!("client.{id}").parse()?),
-                Some(("timeout", time)) => self.timeout = types::parse_duration(time)?,
+                Some(("name", name)) if name.starts_with("client.") => self.connection.entity = Some(name.parse()?),
+                Some(("name" | "id", id)) => self.connection.entity = Some(format!("client.{id}").parse()?),
+                Some(("timeout", time)) => self.connection.timeout = Some(types::parse_duration(time)?),
                 Some(("cache_size", size)) => self.cache_bytes = Some(types::parse_size(size)?),
                 // Ceph: the kernel client has these names.
                 None if option == "nowsync" => self.defers_metadata = true,

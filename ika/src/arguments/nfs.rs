@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use cli::{Connection, Declare, Effect::Creates};
 use nix::unistd::User;
 
-use super::{daemon::LogFormat, fleet::Connection};
+use super::daemon::LogFormat;
 
 /// `ika nfs`
 #[derive(Debug, Args)]
@@ -21,6 +22,7 @@ pub enum NfsVerb {
     /// Serve the exports of a cluster id with nfs-ganesha, on all addresses of this host, until SIGTERM or SIGINT
     Run(RunNfs),
     /// Export a directory to the given clients, give it to its owner, and start this server's NFS service
+    #[command(effect = Creates)]
     Share(ShareNfs),
 }
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, builder::FalseyValueParser};
+use cli::{Declare, Effect::Creates};
 use types::Uuid;
 
 use super::{daemon::Daemon, parse_size, unless_empty};
@@ -21,6 +22,7 @@ pub enum OsdVerb {
     /// Run an OSD until it receives SIGTERM or SIGINT
     Run(RunOsd),
     /// Format a device or a new backing file for an OSD
+    #[command(effect = Creates)]
     Create(CreateOsd),
     /// Check a device and format it for an OSD that has never started; do nothing if the OSD has a store
     Prepare(PrepareOsd),

@@ -1,4 +1,4 @@
-//! Arguments of `ika sim` and `ika man`.
+//! Arguments of `ika sim`, `ika man` and the placement tools.
 
 use std::{num::NonZeroUsize, path::PathBuf};
 
@@ -30,4 +30,12 @@ pub struct Man {
     /// Write the pages of all commands to this directory
     #[arg(long, value_name = "DIR", conflicts_with = "words")]
     pub out: Option<PathBuf>,
+}
+
+/// The arguments of a tool that parses them itself.
+#[derive(Debug, Args)]
+#[command(disable_help_flag = true)]
+pub struct Unparsed {
+    #[arg(hide = true, trailing_var_arg = true, allow_hyphen_values = true)]
+    pub words: Vec<String>,
 }

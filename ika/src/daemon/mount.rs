@@ -33,14 +33,12 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
         ensure!(metadata.is_dir(), "cannot mount on {}: it is not a directory", directory.display());
         arguments.directory = directory.canonicalize()?;
     }
-    let file = absolute(cli::find_config(arguments.config.as_deref())?)?;
-    let mut config = cli::load_config(Some(&file))?;
-    arguments.config = Some(file);
-    for path in [&mut arguments.keyring, &mut arguments.log].into_iter().flatten() {
+    let connection = &mut arguments.connection;
+    connection.config = Some(absolute(cli::find_config(connection.config.as_deref())?)?);
+    for path in [&mut connection.entity_keyring, &mut arguments.log].into_iter().flatten() {
         *path = absolute(&*path)?;
     }
-    config.name = arguments.name.clone().unwrap_or(config.name);
-    config.keyring = arguments.keyring.clone().or(config.keyring);
+    let config = connection.load_config()?;
     if !arguments.foreground && !arguments.detached {
         // `mount -a` does not recognize such a mount, because its source is a loop device.
         let may_defer = arguments.defers_metadata || options.may_inherit_deferral();
@@ -109,8 +107,10 @@ fn standby_command(arguments: &Mount, options: &fuse::Options, session: &str) ->
     command.arg0("ika").args(["mount", "--foreground", "--options", if options.is_read_only() { "ro" } else { "rw" }]);
     command.args(["--standby-of", &process::id().to_string(), "--session", session]);
     command.args(arguments.cache_bytes.map(|bytes| format!("--options=cache_size={bytes}")));
-    command.args(arguments.name.iter().map(|name| format!("--name={name}")));
-    for (flag, path) in [("--config", &arguments.config), ("--keyring", &arguments.keyring), ("--log", &arguments.log)]
+    let connection = &arguments.connection;
+    command.args(connection.name().map(|name| format!("--name={name}")));
+    for (flag, path) in
+        [("--config", &connection.config), ("--keyring", &connection.entity_keyring), ("--log", &arguments.log)]
     {
         if let Some(path) = path {
             command.arg(flag).arg(path);
@@ -181,8 +181,9 @@ async fn connect(config: &Config, arguments: &Mount, is_read_only: bool) -> Resu
     let mut options = MountOptions::default();
     (options.path, options.read_only) = (path.to_owned(), is_read_only);
     (options.defers_metadata, options.cache_bytes) = (arguments.defers_metadata, arguments.cache_bytes);
-    let late = |what: &str| anyhow!("{what} after {:?}; see `ika fs status`", arguments.timeout);
-    let deadline = tokio::time::Instant::now() + arguments.timeout;
+    let timeout = arguments.connection.timeout.expect("the option has a default");
+    let late = |what: &str| anyhow!("{what} after {timeout:?}; see `ika fs status`");
+    let deadline = tokio::time::Instant::now() + timeout;
     let connecting = explaining(arguments, "a monitor; check that the cluster runs", Cluster::connect(config));
     let cluster = tokio::time::timeout_at(deadline, connecting).await;
     let cluster = cluster.map_err(|_| late("no monitor has replied"))??;

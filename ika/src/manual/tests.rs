@@ -35,7 +35,7 @@ These commands use Ceph's exit codes, also with `--format json`. The two `osd` c
 | `mon ok-to-stop`, `mon ok-to-rm` | the quorum survives | the quorum would be lost | | no such monitor |
 | `config-key exists` | the key exists | | | no such key |
 
-PG states count as unknown for about 10 seconds after each change of the cluster map; the exit code is 16 nevertheless if
+A PG's state counts as unknown for a few seconds after each change of its OSDs; the exit code is 16 nevertheless if
 the map alone shows that the answer is no. A PG whose primary has not reported to the manager is unknown for each
 running OSD that may store it. Exit code 2 also reports invalid arguments.
 `ika help` lists the exit codes of the other commands.

@@ -1,7 +1,6 @@
 //! The endpoint that deletes a pool. The monitors guard only the pools of open images (decision 0341).
 
-use block::DependentSearch;
-use client::{Error, ErrorCode, Result};
+use client::Result;
 use mgr::api::{Access::Audited, Call, Endpoint, Reply, Verb::Delete};
 
 use crate::api::{done, function};
@@ -15,19 +14,9 @@ pub(crate) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
 )];
 
 async fn delete(call: Call) -> Result<Reply> {
-    let name = call.text("pool");
-    // The monitors refuse a name that is not repeated.
-    let search = if call.text("pool2") == name {
-        block::find_dependent(&call.cluster, name).await
-    } else {
-        DependentSearch::default()
-    };
-    if let Some(image) = search.image {
-        let message = format!("pool '{name}' is in use by {image}; only `ika osd pool rm --force` removes it anyway");
-        return Err(Error::coded(ErrorCode::Busy, message));
-    }
+    let warnings = block::guard_command(&call.cluster, &["osd", "pool", "rm"], &call.parameters).await?;
     let mut message = call.cluster.command("osd pool rm", call.parameters, "").await?.status;
-    for warning in search.warnings {
+    for warning in warnings {
         message = format!("{message}; warning: {warning}");
     }
     done(message)

@@ -2,6 +2,7 @@
 //! `images/`.
 
 mod dependents;
+pub(crate) mod guard;
 mod headerless;
 mod namespaces;
 mod pending_snapshots;

@@ -59,6 +59,8 @@ pub use defaults::Defaults;
 pub use diff::{DiffExtent, DiffOptions};
 pub use groups::{Group, GroupSnapshot};
 pub use image::{Image, OpenOptions, REQUEST_BYTES_MAX};
+#[doc(hidden)]
+pub use images::guard::{announced_user, guard_command};
 pub use images::{
     CreateOptions, DependentSearch, Images, OBJECT_SIZE_DEFAULT, PendingSnapshots, PoolRepair, find_dependent,
     may_have_images,

@@ -11,6 +11,7 @@ use super::{
     command_json::{self, Request, Response},
 };
 use crate::{
+    connection::guarded_command,
     errno::{Errno, Result},
     pointers::{Buffer, Input, Out, Text},
 };
@@ -76,7 +77,7 @@ fn run_on_monitors(
             return scrub(cluster, request.arguments.get("pgid").map_or("", String::as_str).parse()?, *kind).await;
         }
         let input = input.0.payload(input.1).map_err(|_| Error::invalid("the input is null or too large"))?;
-        match cluster.command(&request.prefix, request.arguments.clone(), input).await {
+        match guarded_command(cluster, &request.prefix, request.arguments.clone(), input).await {
             Ok(reply) => Ok(request.respond(reply)),
             // The monitors say no to `mon ok-to-stop` and `mon ok-to-rm` with this kind.
             Err(error) if error.kind == ErrorKind::Exists && request.prefix.starts_with("mon ok-to-") => {

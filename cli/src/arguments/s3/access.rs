@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+use crate::{Declare, Effect::Reads};
+
 /// The user or bucket that a limit applies to.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
@@ -44,6 +46,7 @@ pub(crate) enum S3QuotaCommand {
         max_objects: Option<S3Limit>,
     },
     /// Show the quota and the usage
+    #[command(effect = Reads)]
     Get(S3Holder),
 }
 
@@ -76,6 +79,7 @@ pub(crate) enum S3RateLimitCommand {
         rates: S3Rates,
     },
     /// Show the rate limits
+    #[command(effect = Reads)]
     Get(S3Holder),
 }
 
@@ -102,6 +106,7 @@ pub(crate) enum S3DestinationCommand {
         ca_file: Option<PathBuf>,
     },
     /// List the allowed destinations
+    #[command(effect = Reads)]
     Ls,
     /// Remove an allowed destination; gateways stop using it within 5 seconds
     Rm {

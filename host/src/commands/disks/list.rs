@@ -51,7 +51,7 @@ pub async fn list_disks(path: &Path, program: &Path) -> Result<Vec<DiskRow>> {
     let folder = when_unlocked(path, || Folder::open_for_any_owner(path)).await?;
     let mut locations = locate_all(&folder, &mut Survey::new(program), &[]).await?;
     let row = |osd: OsdId| {
-        let recorded = folder.medium(osd).device().map_or_else(|| folder.block_path(osd), Path::to_owned);
+        let recorded = folder.medium(osd).device().map_or_else(|| folder.shown_block_path(osd), Path::to_owned);
         let (device, state, cause) = match locations.remove(&osd) {
             Some(Location::InPlace) => (recorded, DiskState::Stopped, None),
             Some(Location::Moved(device)) => (device, DiskState::Stopped, None),

@@ -1,9 +1,11 @@
 //! The table as others may read it: for help without a cluster, completions, man pages and
 //! `docs/reference/commands.md`.
 
+use replies::commands::Effect;
+
 use super::{
     all,
-    table::{ArgumentKind, Need},
+    table::{ArgumentKind, CONFIRM, CONFIRM_TWICE, FORCE, Need},
 };
 
 /// A command of the monitors.
@@ -59,4 +61,12 @@ pub fn command_descriptions() -> impl Iterator<Item = CommandDescription> {
         });
         CommandDescription { words: spec.prefix, help: spec.help, arguments: arguments.collect() }
     })
+}
+
+/// The flags that override a guard.
+pub const OVERRIDES: [&str; 3] = [FORCE.name, CONFIRM.name, CONFIRM_TWICE.name];
+
+/// Every command with its effect, which holds without [`OVERRIDES`].
+pub fn commands_with_effects() -> impl Iterator<Item = (CommandDescription, Effect)> {
+    command_descriptions().zip(all().map(|spec| spec.effect))
 }

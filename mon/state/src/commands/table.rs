@@ -5,7 +5,7 @@
 
 use auth::Permissions;
 use map::ClusterFlags;
-use replies::commands::{Argument, Description};
+use replies::commands::{Argument, Description, Effect};
 use types::Result;
 use wire::CommandAnswer;
 
@@ -128,6 +128,7 @@ pub(crate) struct CommandSpec {
     pub arguments: &'static [ArgumentSpec],
     pub permission: Permission,
     pub dry_run: DryRun,
+    pub effect: Effect,
     /// One line that begins with a capitalized verb.
     pub help: &'static str,
     pub handler: Handler,
@@ -141,7 +142,9 @@ pub(crate) const fn query(
     help: &'static str,
     handler: fn(&View<'_>, &Arguments) -> Result<CommandAnswer>,
 ) -> CommandSpec {
-    CommandSpec { prefix, arguments, permission, dry_run: DryRun::No, help, handler: Handler::Query(handler) }
+    // The monitors pass some queries on to daemons that then act.
+    let effect = if permission.needs.contains(Permissions::WRITE) { Effect::Changes } else { Effect::Reads };
+    CommandSpec { prefix, arguments, permission, dry_run: DryRun::No, effect, help, handler: Handler::Query(handler) }
 }
 
 /// Declares a command that changes the replicated state.
@@ -153,7 +156,15 @@ pub(crate) const fn change(
     help: &'static str,
     handler: fn(&View<'_>, &mut Draft, &Arguments) -> Result<CommandAnswer>,
 ) -> CommandSpec {
-    CommandSpec { prefix, arguments, permission, dry_run, help, handler: Handler::Change(handler) }
+    CommandSpec {
+        prefix,
+        arguments,
+        permission,
+        dry_run,
+        effect: Effect::Changes,
+        help,
+        handler: Handler::Change(handler),
+    }
 }
 
 /// Any short text.
@@ -223,6 +234,11 @@ impl ArgumentKind {
 }
 
 impl CommandSpec {
+    /// Declares that the command only adds to the cluster.
+    pub const fn creates(self) -> Self {
+        Self { effect: Effect::Creates, ..self }
+    }
+
     /// The declared arguments, and the flags that [`DryRun::Placement`] adds.
     pub fn all_arguments(&self) -> impl Iterator<Item = &'static ArgumentSpec> + use<> {
         let flags: &[ArgumentSpec] = match self.dry_run {

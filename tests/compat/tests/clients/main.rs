@@ -10,6 +10,7 @@ mod damaged_server;
 mod dashboard;
 mod fs;
 mod gateway;
+mod guards;
 mod hosts;
 mod installation;
 mod keeping;

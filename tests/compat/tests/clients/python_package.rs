@@ -9,7 +9,7 @@ use tests_daemons::TestCluster;
 use crate::libraries::{output, source};
 
 /// Installs the wheel, and returns a function that makes commands for the environment's interpreter.
-fn install(cluster: &TestCluster) -> Result<impl Fn() -> Command> {
+pub fn install(cluster: &TestCluster) -> Result<impl Fn() -> Command> {
     let wheels = tests_daemons::built_program()?.with_file_name("wheels");
     let wheel =
         fs::read_dir(wheels).ok().and_then(|mut wheels| wheels.next()).context("run ./dev wheel first")??.path();

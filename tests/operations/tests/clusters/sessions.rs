@@ -12,6 +12,7 @@
 //! - `logged TEXT`: the recent entries of the cluster log that contain the text.
 //! - `sorted COMMAND…`: the command, with its lines in order: listings have that of the objects' hashes.
 //! - `HOLDER` in a command is who holds the lock `leader` of the object `job`.
+//! - `TRASHED` in a command is the id of the first image in the trash of the pool `test`.
 //! - `begin COMMAND…`: the command goes on while others run; `end` interrupts it and shows what it printed. The last word is the
 //!   object that it watches.
 
@@ -141,6 +142,11 @@ impl<'a> Session<'a> {
                 let holders: Value = serde_json::from_slice(&holders)?;
                 let holder = format!("client.{}", holders["lockers"][0]["client"]);
                 self.run(&line.replace("HOLDER", &holder), input).map(|output| shown(&output))
+            }
+            _ if line.contains("TRASHED") => {
+                let trash: Value = serde_json::from_slice(&self.run("image trash ls test -f json", "")?.stdout)?;
+                let id = trash[0]["id"].as_str().context("the trash is empty")?;
+                self.run(&line.replace("TRASHED", id), input).map(|output| shown(&output))
             }
             _ => self.run(line, input).map(|output| shown(&output)),
         }

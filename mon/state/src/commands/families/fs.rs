@@ -25,7 +25,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Create a file system, with new pools unless existing ones are given; --uid and --gid own its root",
         fs::volume_create,
-    ),
+    )
+    .creates(),
     query("fs volume ls", &[], read("fs"), "List the file systems", fs::volume_ls),
     change(
         "fs volume rm",
@@ -92,7 +93,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Create a subvolume, with an optional quota; every subvolume has its own RADOS namespace",
         subvolumes::create,
-    ),
+    )
+    .creates(),
     query("fs subvolume ls", &[VOLUME, GROUP], read("fs"), "List the subvolumes of a file system", subvolumes::ls),
     change(
         "fs subvolume rm",
@@ -173,7 +175,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Export a directory over NFS; by default to loopback clients only, and with root_squash",
         nfs::create,
-    ),
+    )
+    .creates(),
     query("nfs export ls", &[NFS_CLUSTER, may("detailed", Confirm)], read("nfs"), "List the NFS exports", nfs::ls),
     query("nfs export info", &[NFS_CLUSTER, PSEUDO_PATH], read("nfs"), "Show the settings of an NFS export", nfs::info),
     change(

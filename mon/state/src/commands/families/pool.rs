@@ -34,7 +34,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::Placement,
         "Create a pool",
         pool::create,
-    ),
+    )
+    .creates(),
     query("osd pool ls", &[may("detail", Choice(&["detail"]))], read("osd"), "List the pools", pool::ls),
     query(
         "osd pool stats",
@@ -135,7 +136,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Allocate the ID of a new self-managed snapshot",
         pool_snapshots::make_numbered,
-    ),
+    )
+    .creates(),
     change(
         "osd pool self-managed-snap rm",
         &[need("pool", Pool), need("snapid", SNAPSHOT)],

@@ -198,6 +198,7 @@ async fn check_options(fleet: &Fleet) -> Result<()> {
     for (role, port) in [("s3", 7480), ("mgr", 8080)] {
         let rest = format!("{role} --restart -- --tls-cert {directory}/tls.crt --tls-key {directory}/tls.key");
         fleet.on(0, "host options set", &rest)?;
+        fleet.on(0, "host options set", &format!("{role} --restart -- --log-format json"))?;
         let mut curl = Command::new("curl");
         curl.args(["-sSg", "--noproxy", "*", "--max-time", "30", "--cacert", &format!("{directory}/tls.crt")]);
         curl.arg(format!("https://[fd99::11]:{port}/"));

@@ -25,6 +25,13 @@ fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
         let (s3, _processes) = (S3::local(), Processes { folder: first.clone() });
         let running = Running::start(&mut server(&[&first, &second])?).await?;
         ensure!(running.said().contains("are on one file system"), "{}", running.said());
+        let disks = ika(&first, "disk ls")?;
+        for (osd, directory) in [&first, &second].into_iter().enumerate() {
+            ensure!(
+                disks[osd]["device"].as_str().is_some_and(|path| Path::new(path).starts_with(directory)),
+                "{disks}"
+            );
+        }
         s3.create_bucket()?;
         s3.put("object", MIB)?;
         wait_for_replicas(&first, 2).await?;

@@ -27,15 +27,38 @@ fn harmless_commands_find_the_one_running_server() -> Result<()> {
         for line in ["status", "host ls", "job ls", "s3 env --user operator", "osd pool create kept 1"] {
             expect(line, 0, &format!("using the server in {}", first.display()))?;
         }
+        expect("s3 env", 0, "created the S3 user demo")?;
         let option = format!("--config {}/ika.toml", first.display());
         expect("osd pool rm kept kept --yes-i-really-really-mean-it", 3, &option)?;
 
         let ports = ["--mon-port", "13300", "--s3-port", "17480", "--dashboard-port", "18080"];
         let other = Running::start(server(&[&second])?.args(ports).env("IKA_DISCOVERY", &records)).await?;
         expect("status", 3, &format!("{option} or --config {}/ika.toml", second.display()))?;
+        std::fs::copy(second.join("ika.toml"), first.join("peer.toml"))?;
+        expect(&format!("down --config {}/peer.toml", first.display()), 1, "directory of another cluster")?;
         drop(other);
         expect("osd pool get kept size", 0, "using the server in")?;
+        expect("disk ls", 0, "using the server in")?;
+        expect("down", 1, &option)?;
+        let configured = |line: &str| -> Result<_> {
+            let mut command = Command::new(program()?);
+            Ok(command
+                .args(line.split(' '))
+                .env("IKA_CONFIG", first.join("ika.toml"))
+                .current_dir(directory.path())
+                .output()?)
+        };
+        for line in ["disk ls", "--id admin host options ls", "down --only mgr.none --format json"] {
+            let output = configured(line)?;
+            let said = String::from_utf8_lossy(&output.stderr);
+            ensure!(output.status.success() || said.contains("first has no daemon `mgr.none`"), "{line}: {output:?}");
+        }
+        let map = configured("osd getcrushmap -o -")?.stdout;
+        ensure!(
+            !map.is_empty() && map == configured("osd getcrushmap")?.stdout && !directory.path().join("-").exists()
+        );
         running.stop()?;
+        expect(&format!("{option} status"), 7, "is stopped; start it with `ika server`")?;
         expect("fsid", 3, "no cluster configuration")
     })
 }

@@ -1,38 +1,38 @@
-//! The options with which programs call Ceph's `rbd`: its connection options, and flags in place of arguments.
+//! The connection options of Ceph's `rbd` and `rados`.
 
 use std::{env, path::Path};
 
 use block::Defaults;
-use clap::{Arg, Args, Command};
+use clap::Args;
 use client::{
     Cluster, Config, ErrorKind, Options, Result,
     ceph::{self, EarlyArguments, Settings, Source},
 };
 use types::{EntityKind, EntityName};
 
-use crate::arguments::GlobalOptions;
+use super::{Connection, HEADING};
 
 /// Any of these selects Ceph's configuration instead of `ika.toml`.
-#[derive(Debug, Args)]
-pub(super) struct CephOptions {
+#[derive(Debug, Default, Args)]
+pub(crate) struct CephOptions {
     /// Read this ceph.conf instead of ika.toml
-    #[arg(long, short, global = true, value_name = "FILE")]
+    #[arg(long, short, global = true, help_heading = HEADING, value_name = "FILE")]
     conf: Option<String>,
     /// Read /etc/ceph/NAME.conf instead of ika.toml
-    #[arg(long, global = true, value_name = "NAME")]
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME")]
     cluster: Option<String>,
     /// Connect to these monitors
-    #[arg(long, short, global = true, alias = "mon_host", value_name = "ADDRESSES")]
+    #[arg(long, short, global = true, help_heading = HEADING, alias = "mon_host", value_name = "ADDRESSES")]
     mon_host: Option<String>,
     /// Read the key from this file
-    #[arg(long, short = 'K', global = true, value_name = "FILE")]
+    #[arg(long, short = 'K', global = true, help_heading = HEADING, value_name = "FILE")]
     keyfile: Option<String>,
     /// Accepted for Ceph's scripts; clients always authenticate
     #[arg(long, global = true, hide = true, alias = "auth_supported", value_parser = ["cephx"])]
     auth_supported: Option<String>,
-    /// The command was called `rbd`, so Ceph's variables select the cluster and the user, as they do for librbd.
+    /// The command was called `rbd` or `rados`, so Ceph's variables select the cluster and the user.
     #[arg(skip)]
-    follows_environment: bool,
+    pub follows_environment: bool,
 }
 
 fn is_set(variable: &str) -> bool {
@@ -47,14 +47,34 @@ fn read_own_file(settings: &mut Settings, config: &Path) -> Result<()> {
 }
 
 impl CephOptions {
-    pub fn follow_environment(&mut self) {
-        self.follows_environment = true;
+    fn is_asked_for(&self) -> bool {
+        [&self.conf, &self.cluster, &self.mon_host, &self.keyfile].iter().any(|option| option.is_some())
+    }
+
+    /// Connects with Ceph's configuration, if that applies. `--timeout` overrides its timeouts.
+    pub async fn connect(&self, connection: &Connection) -> Result<Option<(Cluster, Defaults)>> {
+        let Some(settings) = self.settings(connection)? else { return Ok(None) };
+        settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        let timeout = |name| settings.timeout(name).map(|configured| connection.timeout.or(configured));
+        let options = Options { timeout: timeout("client_mount_timeout")?, ..Options::default() };
+        let cluster = ceph::connect(settings.client_config()?, options).await?;
+        let cluster = cluster.with_timeouts(timeout("rados_osd_op_timeout")?, timeout("rados_mon_op_timeout")?);
+        connection.console().report_waits(&cluster);
+        Ok(Some((cluster, Defaults::from_settings(&settings)?)))
+    }
+
+    /// Unlike `ika rados`, `ika object` reads a `ceph.conf` only if an option asks for it.
+    pub async fn connect_for_objects(&self, connection: &Connection) -> Result<Cluster> {
+        let may_apply = self.follows_environment || self.is_asked_for();
+        if may_apply && let Some((cluster, _)) = self.connect(connection).await? {
+            return Ok(cluster);
+        }
+        connection.connect().await
     }
 
     /// Ceph's configuration, if an option or a variable asks for it or if it is the only one.
-    pub fn settings(&self, global: &GlobalOptions) -> Result<Option<Settings>> {
-        let is_asked_for =
-            [&self.conf, &self.cluster, &self.mon_host, &self.keyfile].iter().any(|option| option.is_some());
+    fn settings(&self, global: &Connection) -> Result<Option<Settings>> {
+        let is_asked_for = self.is_asked_for();
         if is_asked_for && global.config.is_some() {
             return Err(client::Error::invalid(
                 "--config cannot be combined with --conf, --cluster, --mon-host or --keyfile",
@@ -68,8 +88,7 @@ impl CephOptions {
             return Ok(None);
         }
         let early = EarlyArguments::from_environment()?;
-        let by_id = global.entity_id.as_deref().map(|id| EntityName::new(EntityKind::Client, id));
-        let name = global.entity.clone().or(by_id).or(early.name);
+        let name = global.name().or(early.name);
         let (conf, cluster) = (self.conf.clone().or(early.conf), self.cluster.clone().or(early.cluster));
         let is_named = conf.is_some() || cluster.is_some() || (is_in_environment && is_set("CEPH_CONF"));
         let mut settings = Settings::new(cluster, name.unwrap_or_else(|| EntityName::new(EntityKind::Client, "admin")));
@@ -89,40 +108,4 @@ impl CephOptions {
         }
         Ok(Some(settings))
     }
-}
-
-/// Connects with Ceph's configuration. `--timeout` overrides its timeouts.
-pub(super) async fn connect(settings: &Settings, global: &GlobalOptions) -> Result<(Cluster, Defaults)> {
-    settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
-    let timeout = |name| settings.timeout(name).map(|configured| global.timeout.or(configured));
-    let options = Options { timeout: timeout("client_mount_timeout")?, ..Options::default() };
-    let cluster = ceph::connect(settings.client_config()?, options).await?;
-    Ok((
-        cluster.with_timeouts(timeout("rados_osd_op_timeout")?, timeout("rados_mon_op_timeout")?),
-        Defaults::from_settings(settings)?,
-    ))
-}
-
-/// Turns the positional arguments into the flags `--image`, `--dest`, `--path` and `--group`, where `words` use those.
-pub(crate) fn with_named_arguments(command: Command, words: &[String]) -> Command {
-    let is_used = |flag: &str| {
-        words.iter().any(|word| word.strip_prefix("--").and_then(|rest| rest.split('=').next()) == Some(flag))
-    };
-    let is_image = |argument: &Arg| ["image", "snapshot", "source", "new_image"].contains(&argument.get_id().as_str());
-    let has_only_a_destination = command.get_name() == "import" && is_used("dest");
-    let mut image_flags = ["image", "dest"].into_iter().skip(has_only_a_destination.into());
-    let command = command.mut_args(|argument| {
-        let flag = match argument.get_id().as_str() {
-            _ if !argument.is_positional() => None,
-            "path" => Some("path"),
-            "group" => Some("group"),
-            _ if is_image(&argument) => image_flags.next(),
-            _ => None,
-        };
-        match flag.filter(|flag| is_used(flag)) {
-            Some(flag) => argument.long(flag),
-            None => argument,
-        }
-    });
-    command.mut_subcommands(|subcommand| with_named_arguments(subcommand, words))
 }
