@@ -108,6 +108,14 @@ impl<On> OpBuilder<On> {
         self
     }
 
+    /// Fails with `CompareFailed` if the object was last written with a newer snapshot context than that of this write.
+    /// OSDs before release 7 do not check that.
+    #[doc(hidden)]
+    pub fn order_with_snapshots(mut self) -> Self {
+        self.flags = self.flags.with(OpFlags::ORDER_SNAPSHOTS);
+        self
+    }
+
     /// Makes a read wait for every earlier write of the object. By default it passes another client's write that waits
     /// for free space.
     pub fn order_with_writes(mut self) -> Self {

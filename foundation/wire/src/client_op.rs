@@ -422,6 +422,9 @@ impl OpFlags {
     pub const READER_CHECKS: Self = Self(16);
     /// A small write that a deletion needs. It may use the deletion reserve of a full OSD or of a pool over its quota.
     pub const USE_RESERVE: Self = Self(32);
+    /// Refuse a write if the object was last written with a newer snapshot context, like Ceph's `ORDERSNAP`. OSDs
+    /// before release 7 ignore this flag.
+    pub const ORDER_SNAPSHOTS: Self = Self(1 << 15);
 }
 
 /// Some of an operation's steps, by index.

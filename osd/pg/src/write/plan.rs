@@ -84,6 +84,7 @@ pub struct Numbers {
 pub fn plan(object: &ObjectId, op: &ClientOp, loaded: &Loaded, numbers: Numbers) -> Result<Plan, OpFailure> {
     crate::lost_omap::check_omap_is_whole(object, &loaded.state, &op.ops)?;
     let mut planner = Planner::new(object, op, loaded);
+    planner.check_snapshot_order(op).map_err(|error| OpFailure { error, step: None })?;
     let mut results = Vec::with_capacity(op.ops.len());
     let mut bytes = 0usize;
     for (index, step) in op.ops.iter().enumerate() {

@@ -1,10 +1,10 @@
 //! What a write preserves for snapshots, and the step that goes back to one.
 
 use types::{
-    Error, Extent, LogVersion, ObjectId, Result, SnapshotId, StoreOp, StoreReadResult, limits,
+    Error, ErrorCode, Extent, LogVersion, ObjectId, Result, SnapshotId, StoreOp, StoreReadResult, limits,
     simulation::{Bug, planted},
 };
-use wire::{ClientOp, ObjectInfo, Overlap, SnapshotContext, encode_object_info};
+use wire::{ClientOp, ObjectInfo, OpFlags, Overlap, SnapshotContext, encode_object_info};
 
 use super::{NewClone, OBJECT_INFO_XATTR, Planner, changes_only_watches};
 use crate::{
@@ -51,6 +51,19 @@ impl Planner<'_> {
         }
         let cloned = self.loaded.newest_clone.map_or(0, |clone| clone.0);
         known.max(cloned).max(self.loaded.context.sequence)
+    }
+
+    /// Refuses a write that asks for it if the object's writers know of a newer snapshot than the write does.
+    pub(super) fn check_snapshot_order(&self, op: &ClientOp) -> Result<()> {
+        if !op.flags.contains(OpFlags::ORDER_SNAPSHOTS) || !writes(op) {
+            return Ok(());
+        }
+        let (own, known) = (self.loaded.context.sequence, self.sequence(op));
+        if own < known {
+            let message = format!("the write's snapshot context {own} is older than the object's, which is {known}");
+            return Err(Error::coded(ErrorCode::CompareFailed, message));
+        }
+        Ok(())
     }
 
     /// The clone that preserves the object as it was before this write; its changes come before all others.
