@@ -1,15 +1,18 @@
-//! Keeps inode numbers from being issued twice after the cluster has returned to an earlier state (decision 0751).
+//! Keeps the numbers of inodes and snapshots from being issued twice after the cluster has returned to an earlier state
+//! (decision 0751).
 //!
-//! Mounts and NFS clients name a file by its number alone. An MDS cannot tell such a return from a restart, so it
-//! skips a random count of numbers before the first one that it issues.
+//! Mounts and NFS clients name a file by these numbers alone. An MDS cannot tell such a return from a restart, so it
+//! skips a random count of numbers before the first inode, and before each snapshot.
 
 use super::Server;
-use crate::{INO_BITS, Ino, protocol::Claim};
+use crate::{INO_BITS, Ino, Timestamp, protocol::Claim};
 
 /// The longest gap. If 1,000 numbers were issued in the lost history, one in 8,000 gaps ends among them.
 const GAP_MAX: u64 = 1 << 24;
 /// Gaps use only the lower half of the numbers, which lasts for 65,000 of them.
 const GAPS_END: Ino = 1 << (INO_BITS - 1);
+/// The gap before a snapshot's number is below 2 to this power.
+const SNAPSHOT_GAP_BITS: u32 = 20;
 
 #[derive(Debug)]
 pub(super) struct InodeGap {
@@ -24,7 +27,8 @@ impl InodeGap {
 }
 
 impl Server {
-    /// Takes the length of the gaps between inode numbers from a random number. Without this call there are none.
+    /// Takes the length of the gaps between inode numbers from a random number. Without this call, neither inode
+    /// numbers nor snapshot numbers have gaps.
     pub fn skip_inode_numbers_by(&mut self, random: u64) {
         self.inode_gap.length = random % GAP_MAX;
     }
@@ -33,6 +37,16 @@ impl Server {
     pub(super) fn unused_ino(&self) -> Ino {
         let next = self.volume.next_ino;
         if self.inode_gap.is_due && next < GAPS_END { next + self.inode_gap.length } else { next }
+    }
+
+    /// The number of the next snapshot. It depends on the time, which differs even after a return with the memory.
+    pub(super) fn unused_snapshot_number(&self) -> u64 {
+        let Timestamp { seconds, nanoseconds } = self.now.wall;
+        let time = (seconds.cast_unsigned() << u32::BITS) ^ u64::from(nanoseconds);
+        // Fibonacci hashing: the highest bits of the product depend on all bits of the input.
+        let mixed = (time ^ self.inode_gap.length).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let gap = if self.inode_gap.length == 0 { 0 } else { mixed >> (u64::BITS - SNAPSHOT_GAP_BITS) };
+        self.volume.newest_snapshot + 1 + gap
     }
 
     /// Records that the numbers below `end` are in use.

@@ -115,8 +115,8 @@ impl Server {
     }
 
     fn add_snapshot(&mut self, snapshot: Snapshot) -> u64 {
-        self.volume.newest_snapshot += 1;
-        let number = self.volume.newest_snapshot;
+        let number = self.unused_snapshot_number();
+        self.volume.newest_snapshot = number;
         self.put_volume();
         self.put(&Key::Snapshot(number), &snapshot);
         self.snapshots.insert(number, snapshot);

@@ -231,3 +231,20 @@ fn a_volume_that_has_returned_to_an_earlier_state_issues_no_inode_number_again()
         assert_eq!(numbers, [lost + 1000, lost + 1001]);
     }
 }
+
+#[test]
+fn a_handle_in_a_lost_snapshot_names_no_later_snapshot() {
+    // Each history starts from the same objects and the same random number, as after a return with the memory.
+    let history = |seconds| {
+        let mut volume = open(Objects::default());
+        volume.server.skip_inode_numbers_by(1000);
+        volume.wait(seconds);
+        volume.connect(1);
+        let numbers = ["one", "two"].map(|name| done(&mut volume, 1, Operation::CreateSnapshot(name.into())));
+        (volume, numbers)
+    };
+    let ((_, lost), (mut volume, numbers)) = (history(1), history(2));
+    assert!(numbers[0] < numbers[1] && lost.iter().all(|number| !numbers.contains(number)), "{lost:?} {numbers:?}");
+    assert_eq!(volume.call(1, lost[0], Operation::GetAttr(ROOT)), Some(Err(Errno::ESTALE)));
+    assert!(matches!(volume.call(1, numbers[0], Operation::GetAttr(ROOT)), Some(Ok(_))));
+}
