@@ -1,7 +1,6 @@
 //! Moves a whole S3 installation into the cluster: users, buckets, settings and all versions (decision 0430).
 //!
-//! A pass compares the source with the cluster and keeps no state of its own, so a repetition continues after any
-//! interruption.
+//! A pass compares the source with the cluster and keeps no position, so a repetition continues after any interruption.
 //!
 //! Invariants
 //! 1. A version appears only after its bytes have been verified.
@@ -16,6 +15,7 @@ mod minio;
 mod plan;
 mod policies;
 mod radosgw;
+mod reverts;
 mod settings;
 pub(crate) mod versions;
 

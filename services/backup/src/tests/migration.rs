@@ -1,7 +1,7 @@
-//! Migrations from a scripted source with one object.
+//! Migrations from a scripted source with one object, or with a few that were written hours apart.
 
 use std::sync::{
-    Arc,
+    Arc, Mutex,
     atomic::{AtomicBool, Ordering::SeqCst},
 };
 
@@ -24,6 +24,8 @@ struct Source {
     has_versioning: AtomicBool,
     /// The bucket is at another endpoint.
     redirects: bool,
+    /// In place of the one object: empty objects, each named after the hour at which it was written.
+    hours: Mutex<Option<&'static str>>,
 }
 
 fn without_body(status: &str) -> String {
@@ -41,11 +43,25 @@ impl Source {
             false => ("private", "<ID>owner</ID>"),
             true => ("public", "<URI>http://acs.amazonaws.com/groups/global/AllUsers</URI>"),
         };
-        let etag = hex::encode(Md5::digest(data));
+        let hours = *self.hours.lock().unwrap();
+        let etag = hex::encode(Md5::digest(if hours.is_some() { "" } else { data }));
+        let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default();
+        let keys = || hours.unwrap_or_default().split_whitespace();
         let body = match path.trim_end_matches('/') {
             "" => "<ListAllMyBucketsResult><Owner><ID>owner</ID></Owner><Buckets><Bucket><Name>data</Name></Bucket>\
                    </Buckets></ListAllMyBucketsResult>"
                 .to_owned(),
+            "/data" if hours.is_some() && has("versions") => {
+                let version = |key| {
+                    format!(
+                        "<Version><Key>{key}</Key><IsLatest>true</IsLatest><Size>0</Size><ETag>{etag}</ETag>\
+                         <LastModified>2020-01-01T0{key}:00:00.000Z</LastModified></Version>"
+                    )
+                };
+                let versions: String = keys().filter(|key| key.starts_with(prefix)).map(version).collect();
+                format!("<ListVersionsResult>{versions}</ListVersionsResult>")
+            }
+            path if query.is_empty() && keys().any(|key| path.strip_prefix("/data/") == Some(key)) => String::new(),
             "/data" if self.redirects => return without_body("301 Moved Permanently"),
             "/data" if self.is_simple && has("versions") => return without_body("501 Not Implemented"),
             "/data" if self.is_simple && has("website") => return without_body("204 No Content"),
@@ -138,4 +154,28 @@ async fn a_redirected_migration_does_not_block_the_right_endpoint() {
         let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
         assert_eq!((report.copied, report.failed), expected);
     }
+}
+
+#[tokio::test]
+async fn a_migration_follows_deletions_but_keeps_what_a_reverted_source_has_lost() {
+    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
+    let (source, options) = start(&server).await;
+    let pass = async |hours| {
+        *server.hours.lock().unwrap() = Some(hours);
+        let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
+        assert_eq!(report.failed, 0);
+        (report.copied, report.removed, report.omitted)
+    };
+    assert_eq!(pass("1 2 3 4 5").await, (5, 0, 0));
+    assert_eq!(pass("1 2 3 5").await, (0, 1, 0));
+    // The source returns to the second hour, deletes one object and stores another.
+    assert_eq!(pass("2 6").await, (1, 1, 2));
+    assert_eq!(pass("2 6 7").await, (1, 0, 2));
+    assert_eq!(pass("2 7").await, (0, 1, 2));
+    for path in ["data/3", "data/5"] {
+        assert_eq!(site.ada.get(path).await.unwrap(), "");
+        site.ada.0.delete("data", &path[5..]).await.unwrap();
+    }
+    assert_eq!(pass("2 7").await, (0, 0, 0));
+    assert_eq!(pass("7").await, (0, 1, 0));
 }

@@ -10,23 +10,21 @@ use s3_http::xml::Element;
 use s3_store::{
     buckets::BucketInfo,
     objects::{
-        Store, Version,
+        Store,
         migrated::{Migration, SETTING},
     },
 };
 
 use super::{
     Outcome, Problem, Run, SourceBucket,
-    listing::{Listed, SourceKeys, StoredKeys},
+    listing::{Key, Keys, SourceKeys},
     omission,
     plan::plan,
+    reverts::Removals,
     settings::{self, Deferred},
     versions::{Silent, Versions},
 };
 use crate::{import::with_retries, user_client::Call};
-
-/// A key with its versions on the source, oldest first, and in the cluster.
-type Key = (String, Vec<Listed>, Vec<Version>);
 
 async fn mark(run: &Run<'_>, bucket: &BucketInfo, is_finished: bool) -> Outcome {
     let state = encode(&Migration { source: run.origin.to_owned(), is_finished });
@@ -68,31 +66,6 @@ async fn claim(run: &Run<'_>, source: &SourceBucket) -> Outcome<bool> {
 async fn open(run: &Run<'_>, name: &str) -> Outcome<Option<Store>> {
     let Some(bucket): Option<Arc<BucketInfo>> = run.storage().buckets.look(name).await? else { return Ok(None) };
     Ok(Some(run.storage().store(&bucket).await?))
-}
-
-/// Joins the two listings by key.
-struct Keys<'a> {
-    source: SourceKeys<'a>,
-    stored: StoredKeys<'a>,
-    next: Option<(String, Vec<Listed>)>,
-}
-
-impl Keys<'_> {
-    async fn next(mut self) -> client::Result<Option<(Key, Self)>> {
-        if self.next.is_none() {
-            self.next = self.source.next().await?;
-        }
-        let stored = self.stored.peek().await?;
-        let (key, history) = match self.next.take_if(|(key, _)| stored.is_none_or(|stored| key.as_str() <= stored)) {
-            Some(listed) => listed,
-            None => match stored {
-                Some(key) => (key.to_owned(), Vec::new()),
-                None => return Ok(None),
-            },
-        };
-        let stored = self.stored.take(&key).await?;
-        Ok(Some(((key, history, stored), self)))
-    }
 }
 
 /// A key that only one listing has is looked up on the other side, because servers differ in the order of keys.
@@ -137,9 +110,12 @@ pub(super) fn carry<'a>(
         let is_versioned = settings::carry_versioning(run, source).await?;
         let deferred = settings::carry(run, source, users).await?;
         let store = open(run, &source.name).await?;
-        let versions = &Versions { run, source, users, store: store.as_ref(), is_versioned };
-        let keys =
-            Keys { source: SourceKeys::new(&source.remote, ""), stored: StoredKeys::new(store.as_ref()), next: None };
+        let removals = &match &store {
+            Some(store) => Box::pin(Removals::examine(run, source, store)).await?,
+            None => Removals::default(),
+        };
+        let versions = &Versions { run, source, users, store: store.as_ref(), is_versioned, removals };
+        let keys = Keys::new(&source.remote, store.as_ref());
         let carry = |key: Key| {
             let subject = format!("{} {:?}", source.name, key.0);
             carry_key(versions, key).map(move |outcome| run.note(subject, outcome)).map(|_| Ok(())).boxed()
@@ -154,6 +130,9 @@ pub(super) fn carry<'a>(
             listed = listed.and(outcome);
         }
         listed.map_err(|error| Problem::Failure(error.context("list the versions")))?;
+        if let Some(store) = &store {
+            removals.finish(run, store).await?;
+        }
         report_uploads(run, source).await?;
         Ok(Some(deferred))
     })

@@ -167,6 +167,38 @@ impl<'a> StoredKeys<'a> {
     }
 }
 
+/// A key with its versions on the source, oldest first, and in the cluster.
+pub(super) type Key = (String, Vec<Listed>, Vec<Version>);
+
+/// Joins the two listings by key.
+pub(super) struct Keys<'a> {
+    source: SourceKeys<'a>,
+    stored: StoredKeys<'a>,
+    next: Option<(String, Vec<Listed>)>,
+}
+
+impl<'a> Keys<'a> {
+    pub fn new(remote: &'a Remote, store: Option<&'a Store>) -> Self {
+        Self { source: SourceKeys::new(remote, ""), stored: StoredKeys::new(store), next: None }
+    }
+
+    pub async fn next(mut self) -> Result<Option<(Key, Self)>> {
+        if self.next.is_none() {
+            self.next = self.source.next().await?;
+        }
+        let stored = self.stored.peek().await?;
+        let (key, history) = match self.next.take_if(|(key, _)| stored.is_none_or(|stored| key.as_str() <= stored)) {
+            Some(listed) => listed,
+            None => match stored {
+                Some(key) => (key.to_owned(), Vec::new()),
+                None => return Ok(None),
+            },
+        };
+        let stored = self.stored.take(&key).await?;
+        Ok(Some(((key, history, stored), self)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

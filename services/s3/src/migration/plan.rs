@@ -7,7 +7,7 @@ use s3_store::objects::{Version, VersionId};
 use super::listing::{Listed, NULL};
 
 /// How far the clocks of a source's servers may differ.
-const CLOCK_SKEW_MS_MAX: u64 = 60_000;
+pub(super) const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 const OLDER_THAN_COPY: &str = "the source's object is older than its copy, so the source may have returned to an earlier \
                                state; to take the source's object, delete the copy";
 
@@ -25,10 +25,14 @@ fn is_same(listed: &Listed, stored: &Version) -> bool {
         && (listed.id != NULL || listed.modified_ms == stored.modified_ms)
 }
 
+/// Whether a pass has stored the version. A replica may have a foreign id too.
+pub(super) fn is_copy(version: &Version) -> bool {
+    version.foreign_id.is_some() && !version.replication.is_replica()
+}
+
 /// `history` is oldest first. Versions that clients have stored in the cluster are never replaced or removed.
 pub(super) fn plan<'a>(history: &'a [Listed], stored: &'a [Version]) -> Vec<Step<'a>> {
-    // A replica may have a foreign id too.
-    let own = stored.iter().filter(|version| !version.replication.is_replica());
+    let own = stored.iter().filter(|version| is_copy(version));
     let mut by_id: BTreeMap<&str, &Version> =
         own.filter_map(|version| Some((version.foreign_id.as_deref()?, version))).collect();
     let found: Vec<_> = history.iter().map(|listed| by_id.remove(listed.id.as_str())).collect();

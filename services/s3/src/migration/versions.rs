@@ -25,6 +25,7 @@ use super::{
     listing::{Listed, NULL},
     omission,
     plan::Step,
+    reverts::Removals,
     settings::{provide_key, translate_acl},
 };
 use crate::{
@@ -59,6 +60,7 @@ pub(super) struct Versions<'a> {
     pub store: Option<&'a Store>,
     /// Whether the source's bucket has ever had versioning. Otherwise requests name no version.
     pub is_versioned: bool,
+    pub removals: &'a Removals,
 }
 
 /// What the source says about a version, apart from its bytes.
@@ -348,6 +350,9 @@ impl Versions<'_> {
                 Err(error) if error.kind == ErrorKind::NotFound => {}
                 found => return found.map_err(Problem::from).and_then(|_| self.changing()),
             }
+        }
+        if !self.removals.allow(self.source, stored).await? {
+            return self.changing();
         }
         if let Some(store) = self.writable() {
             let condition = Precondition { unchanged: Some(stored.guard.clone()), ..Precondition::default() };

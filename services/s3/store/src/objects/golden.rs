@@ -91,6 +91,7 @@ fn records_of_a_migration_in_release_4() {
     assert_eq!(read, Version { guard: value[..9].to_vec(), ..version });
     assert_eq!(records::foreign_key("k", "id"), bytes("6f6c00 66 a56145270ce6b3bebd1dd012b7394867"));
     check(super::migrated::Migration { source: "s".into(), is_finished: true }, "0173 01");
+    check(super::migrated::Retained { first_ms: 1, last_ms: 2 }, "01 02");
     check(BlocksCustomerKeys(true), "01");
 }
 

@@ -8,6 +8,8 @@ use crate::{StoreError, StoreResult, replication::FOREIGN_REPLICAS};
 
 /// The name of the setting that holds a bucket's [`Migration`]. Such a bucket has foreign version ids.
 pub const SETTING: &str = "migration";
+/// The name of the setting that holds a bucket's [`Retained`] copies. Since release 7.
+pub const RETAINED_SETTING: &str = "migration-retained";
 /// Bytes of a foreign version id. AWS allows as many.
 pub const ID_BYTES_MAX: usize = 1024;
 
@@ -20,6 +22,13 @@ pub struct Migration {
     pub source: String,
     /// After the cut-over, the bucket no longer follows the source.
     pub is_finished: bool,
+}
+
+/// The times of the copies that no pass removes, because the source may have lost their versions (decision 0791).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retained {
+    pub first_ms: u64,
+    pub last_ms: u64,
 }
 
 impl Version {
