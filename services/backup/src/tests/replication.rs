@@ -58,7 +58,8 @@ impl Site {
     }
 }
 
-fn replicate_across_a_revert(side: usize) {
+/// `resumes` says whether the test goes on to write and to resync, which waits for the lease of the killed gateway.
+fn replicate_across_a_revert(side: usize, resumes: bool) {
     let mut daemons = [in_new_runtime(start_daemons()), in_new_runtime(start_daemons())];
     let [mut first, mut second] = [SocketAddr::from(([127, 0, 0, 1], 0)); 2];
     let machine = in_new_runtime(async {
@@ -82,7 +83,13 @@ fn replicate_across_a_revert(side: usize) {
     });
     in_new_runtime(async {
         daemons[side].revert(&machine).await?;
-        let (east, west) = (Site::start(&daemons[0], &mut first).await?, Site::start(&daemons[1], &mut second).await?);
+        let (west, east) = (Site::start(&daemons[1], &mut second).await?, Site::start(&daemons[0], &mut first).await?);
+        while !east.s3.replication_status().await?[0].has_diverged {
+            platform::pause(Duration::from_millis(100)).await;
+        }
+        if !resumes {
+            return Ok(());
+        }
         let status = east.replicate(&west, "photos/new").await?;
         assert!(status.has_diverged && status.problem.unwrap().contains("ika s3 replication resync"));
         assert_eq!(west.ada.get_with("photos/later", &[], &[]).await.is_ok(), side == 0);
@@ -96,11 +103,16 @@ fn replicate_across_a_revert(side: usize) {
 #[test]
 #[ignore = "waits for the lease of a killed gateway: ./dev test --long"]
 fn a_reverted_source_is_reported_and_erases_no_replica() {
-    replicate_across_a_revert(0);
+    replicate_across_a_revert(0, true);
 }
 
 #[test]
 #[ignore = "waits for the lease of a killed gateway: ./dev test --long"]
 fn a_reverted_destination_is_reported_until_a_resync_brings_its_versions_back() {
-    replicate_across_a_revert(1);
+    replicate_across_a_revert(1, true);
+}
+
+#[test]
+fn a_reverted_destination_is_reported_without_a_new_version() {
+    replicate_across_a_revert(1, false);
 }

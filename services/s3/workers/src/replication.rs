@@ -34,6 +34,8 @@ const TICK: Duration = Duration::from_millis(500);
 /// How often a gateway looks for the work of other processes while no stream is awake.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const AWAKE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How soon a stream without new versions notices that a site has returned to an earlier state.
+const COMPARISON_INTERVAL: Duration = Duration::from_secs(600);
 
 /// What the streams of one gateway share.
 pub(crate) struct Replicator {
@@ -64,11 +66,13 @@ pub(crate) struct ReplicationWorker {
     running: JoinSet<Result<()>>,
     streams: HashMap<Id, Stream>,
     next_poll: Time,
+    next_comparison: Time,
 }
 
 impl ReplicationWorker {
     pub fn new(replicator: Arc<Replicator>) -> Self {
-        Self { replicator, running: JoinSet::new(), streams: HashMap::new(), next_poll: boot_clock_now() }
+        let now = boot_clock_now();
+        Self { replicator, running: JoinSet::new(), streams: HashMap::new(), next_poll: now, next_comparison: now }
     }
 
     async fn poll(&mut self) -> Result<()> {
@@ -82,7 +86,7 @@ impl ReplicationWorker {
         let now_ms = storage.clock.now().confirmed_ms();
         due.retain(|(record, _)| record.as_ref().is_none_or(|record| run::is_due(record, now_ms)));
         due.sort_by_key(|(record, _)| record.as_ref().map(|record| record.due_ms));
-        let room = STREAMS_AT_ONCE - self.running.len();
+        let room = STREAMS_AT_ONCE - self.streams.len();
         self.replicator.is_crowded.store(due.len() > room, Relaxed);
         for (record, stream) in due.into_iter().take(room) {
             let task = self.running.spawn(run::run(Arc::clone(&self.replicator), stream.clone(), record));
@@ -101,6 +105,11 @@ impl Worker for ReplicationWorker {
         Box::pin(async move {
             if self.replicator.storage.backlogs.take_wakeup() || boot_clock_now() >= self.next_poll {
                 self.poll().await?;
+            }
+            let is_comparing = self.running.len() > self.streams.len();
+            if boot_clock_now() >= self.next_comparison && !is_comparing {
+                self.next_comparison = boot_clock_now() + COMPARISON_INTERVAL;
+                self.running.spawn(run::compare_tokens(Arc::clone(&self.replicator)));
             }
             while let Some(ended) = self.running.try_join_next_with_id() {
                 let (id, outcome) = ended.unwrap_or_else(|error| (error.id(), Err(Error::internal(error.to_string()))));

@@ -33,7 +33,8 @@ use super::{Replicator, to_ika, to_s3};
 /// How long the destination may be silent.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 pub(super) const REPLY_BYTES_MAX: usize = 256 << 10;
-/// A return to an earlier state is noticed unless it undoes only the versions of this long a time.
+/// A return to an earlier state is noticed unless it undoes only the versions of this long a time, in a stream that
+/// has not come to rest since.
 const TOKEN_INTERVAL_MS: u64 = 1000;
 /// Versions that a scan queues at once.
 const UPDATES_AT_ONCE: usize = 8;
@@ -48,6 +49,8 @@ pub(super) struct Sender {
     is_ika: bool,
     /// When a sent version next gets a new token. `None` if the destination knows no tokens.
     token_due_ms: Option<tokio::sync::Mutex<u64>>,
+    /// Whether a version has been sent since the last token.
+    owes_token: AtomicBool,
     pub has_diverged: AtomicBool,
     lacks_tags: AtomicBool,
     lease_end_ms: Arc<AtomicU64>,
@@ -136,6 +139,7 @@ impl Sender {
             client,
             is_ika,
             token_due_ms: knows_tokens.then(Default::default),
+            owes_token: AtomicBool::new(false),
             has_diverged: has_diverged.into(),
             lacks_tags: AtomicBool::new(false),
             lease_end_ms,
@@ -204,7 +208,11 @@ impl Sender {
     /// Replaces the token that both sides have, and records it if the destination has another one.
     async fn pass_token(&self, transfer: &Transfer<'_>, rules: &Configuration) -> StoreResult<()> {
         let due_ms = self.token_due_ms.as_ref().and_then(|due_ms| due_ms.try_lock().ok());
-        let Some(mut due_ms) = due_ms.filter(|due_ms| self.now_ms() >= **due_ms) else { return Ok(()) };
+        let Some(mut due_ms) = due_ms.filter(|due_ms| self.now_ms() >= **due_ms) else {
+            self.owes_token.store(self.token_due_ms.is_some(), Relaxed);
+            return Ok(());
+        };
+        self.owes_token.store(false, Relaxed);
         let (storage, stream) = (&self.store.storage, &self.stream);
         let stored = storage.backlogs.continuity(stream).await?;
         let mut state = stored.unwrap_or_default().under(rules);
@@ -219,6 +227,43 @@ impl Sender {
         }
         *due_ms = self.now_ms() + TOKEN_INTERVAL_MS;
         Ok(())
+    }
+
+    /// Runs a call that concerns no version. Its key only selects the permissions, so it must be one that a rule covers.
+    async fn without_version(
+        &self,
+        call: impl AsyncFnOnce(&Transfer<'_>, &Configuration) -> StoreResult<()>,
+    ) -> StoreResult<()> {
+        let Some(rules) = self.store.bucket.replication()? else { return Ok(()) };
+        let Some(rule) = rules.rules_to(self.stream.destination).next() else { return Ok(()) };
+        let (key, version) = (if rule.prefix.is_empty() { "token" } else { &rule.prefix }, &Version::default());
+        let (store, client, lacks_tags) = (&self.store, &self.client, &self.lacks_tags);
+        call(&Transfer { store, client, lacks_tags, rule, key, version }, rules).await
+    }
+
+    /// Lets a token follow the last versions of a stream that comes to rest.
+    pub async fn settle_token(&self) -> StoreResult<()> {
+        if !self.owes_token.load(Relaxed) {
+            return Ok(());
+        }
+        self.without_version(async |transfer, rules| self.pass_token(transfer, rules).await).await
+    }
+
+    /// Records a divergence if the destination lacks the token that `stored` has confirmed. The token stays, so this
+    /// needs no lease: a run that replaces the token first changes the stored value.
+    pub async fn compare_token(&self, stored: Continuity, token: u64) -> StoreResult<()> {
+        let (storage, stream) = (&self.store.storage, &self.stream);
+        let compare = async |transfer: &Transfer<'_>, _: &Configuration| {
+            let succession = Succession::new(storage.cluster.map().cluster, stream, Some(token), token);
+            if self.token_due_ms.is_some() && !to_ika::send_token(transfer, succession).await? {
+                let diverged = Continuity { has_diverged: true, ..stored };
+                storage.backlogs.swap_continuity(stream, Some(stored), diverged).await?;
+                // The run stores the divergence where health finds it.
+                storage.backlogs.wake(stream).await?;
+            }
+            Ok(())
+        };
+        self.without_version(compare).await
     }
 
     async fn send(&self, key: &str, version: &Version, rules: &Configuration) -> StoreResult<Outcome> {

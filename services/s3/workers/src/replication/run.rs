@@ -11,11 +11,13 @@ use std::{
 
 use client::{Error, ErrorKind, Result};
 use s3_store::{
+    Storage,
     buckets::BucketInfo,
     objects::records::random,
     replication::{
         Destination,
         backlog::{Entry, Failure, Record, Scan, Stream},
+        continuity::Continuity,
     },
     timers::{pause, within},
 };
@@ -44,6 +46,39 @@ const SCAN_DELAY: Duration = Duration::from_secs(2);
 /// A due time beyond the longest pause was set before the clock stepped back.
 pub(super) fn is_due(record: &Record, now_ms: u64) -> bool {
     !(now_ms + 1..=now_ms + 2 * BACKOFF_MAX_MS).contains(&record.due_ms)
+}
+
+/// `None` if the stream has no rule any more.
+async fn bucket_of(storage: &Storage, stream: &Stream) -> Result<Option<(Arc<BucketInfo>, Destination)>> {
+    let found = storage.buckets.find(&stream.bucket).await?;
+    let Some(bucket) = found.filter(|bucket| bucket.id == stream.bucket_id) else { return Ok(None) };
+    let rule = bucket.replication()?.and_then(|rules| rules.rules_to(stream.destination).next());
+    Ok(rule.map(|rule| (Arc::clone(&bucket), rule.destination.clone())))
+}
+
+/// Compares the tokens of all streams, so that one without new versions reports a divergence too.
+pub(super) async fn compare_tokens(replicator: Arc<Replicator>) -> Result<()> {
+    for Record { stream, .. } in replicator.storage.backlogs.records().await? {
+        // No version waits for this destination, so its outage is no problem yet.
+        if let Err(error) = Box::pin(compare_token(&replicator, &stream)).await {
+            tracing::info!(bucket = stream.bucket, %error, "cannot compare the replication token with a destination");
+        }
+    }
+    Ok(())
+}
+
+async fn compare_token(replicator: &Arc<Replicator>, stream: &Stream) -> Result<()> {
+    let storage = &replicator.storage;
+    let Some(stored @ Continuity { confirmed: Some(token), offered: None, has_diverged: false, .. }) =
+        storage.backlogs.continuity(stream).await?
+    else {
+        return Ok(());
+    };
+    let Some((bucket, destination)) = bucket_of(storage, stream).await? else { return Ok(()) };
+    let Some(access) = remotes::access(storage, &bucket.owner, &destination).await? else { return Ok(()) };
+    let sender =
+        Sender::connect(Arc::clone(replicator), &bucket, destination, access.client()?, Arc::default()).await?;
+    Ok(sender.compare_token(stored, token).await?)
 }
 
 enum End {
@@ -89,12 +124,8 @@ impl Lease {
         draft.failure = Some(Failure { since_ms, message: format!("{:.600}", error.message), is_transient });
     }
 
-    /// `None` if the stream has no rule any more.
     async fn bucket(&self) -> Result<Option<(Arc<BucketInfo>, Destination)>> {
-        let found = self.replicator.storage.buckets.find(&self.stream.bucket).await?;
-        let Some(bucket) = found.filter(|bucket| bucket.id == self.stream.bucket_id) else { return Ok(None) };
-        let rule = bucket.replication()?.and_then(|rules| rules.rules_to(self.stream.destination).next());
-        Ok(rule.map(|rule| (Arc::clone(&bucket), rule.destination.clone())))
+        bucket_of(&self.replicator.storage, &self.stream).await
     }
 
     /// Whether the run may go on with the connection that it has.
@@ -304,6 +335,8 @@ impl<'a> Passes<'a> {
                 }
                 (self.last_error, self.lease.draft().failure) = (None, None);
                 if boot_clock_now().since(last_work) >= LINGER_TIME {
+                    Box::pin(self.sender.settle_token()).await?;
+                    self.lease.draft().failed = self.scan.failed + u64::from(self.sender.has_diverged.load(Relaxed));
                     return Ok(End::Rested(self.wakeup));
                 }
                 pause(IDLE_PAUSE).await;
