@@ -4,7 +4,9 @@
 //! 1. A placement group counts with what its present primary said last; what an earlier primary said is forgotten.
 //! 2. Whoever was not heard for [`REPORT_AGE_MAX`] is not counted as if it still held: the group is stale.
 //! 3. What a pool has done never decreases while this manager collects.
+//! 4. A report from an earlier interval of its PG is never clean, and the digest's scope names it (decision 0761).
 
+mod intervals;
 mod planning;
 mod space;
 
@@ -13,20 +15,20 @@ use std::{
     time::Duration,
 };
 
-use map::{ClusterMap, PublishedMap};
-use types::{OsdId, PgId, PoolId, StoreCounts, Time};
+use map::{ClusterMap, Mapping, Placement, PublishedMap};
+use types::{Epoch, OsdId, PgId, PoolId, StoreCounts, Time};
 use wire::{
-    ClusterDigest, CopyProgress, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, SpaceReport, StatisticsReport,
+    ClusterDigest, CopyProgress, DigestScope, IoCounters, OsdStatistics, PgStateFlags, PgStatistics, SpaceReport,
+    StatisticsReport,
 };
 
+use self::intervals::Intervals;
 use crate::slowness::Slowness;
 
 /// OSDs report every 2 s; five missed reports mean that what they said no longer holds.
 pub const REPORT_AGE_MAX: Duration = Duration::from_secs(10);
 /// Rates are means over this long: short enough to follow, long enough to span several reports.
 const RATE_WINDOW: Duration = Duration::from_secs(6);
-/// Groups that are not active and clean, listed one by one in a digest; beyond it they are only counted.
-const PGS_LISTED_MAX: usize = 1000;
 
 #[derive(Debug, Clone)]
 struct Reported<T> {
@@ -89,6 +91,9 @@ pub struct Collector {
     space: BTreeMap<OsdId, SpaceReport>,
     /// Groups that did not serve when figures were last made, and were not reported to do so since.
     not_serving: BTreeSet<PgId>,
+    intervals: Intervals,
+    /// In a large cluster, the last space report and its expiry.
+    space_report: Option<(Time, SpaceReport)>,
 }
 
 impl Collector {
@@ -123,6 +128,18 @@ impl Collector {
 
     /// What is known now, of what the map says there is.
     pub fn figures(&mut self, now: Time, map: &PublishedMap) -> Figures {
+        self.scoped_figures(now, map).0
+    }
+
+    /// Notes a map, and returns whether it begins a new interval of some PG.
+    pub(crate) fn follow(&mut self, mapping: &Mapping) -> bool {
+        self.intervals.follow(mapping.map(), |pg| mapping.place(pg))
+    }
+
+    /// The figures, and the placement that they describe.
+    pub(crate) fn scoped_figures(&mut self, now: Time, map: &PublishedMap) -> (Figures, DigestScope) {
+        let mut placer = map.placer();
+        self.intervals.follow(map, |pg| placer.place(pg));
         self.forget_what_is_gone(map);
         self.forget_old_progress(now);
         let rates = self.rates();
@@ -132,18 +149,40 @@ impl Collector {
         };
         let mut states: BTreeMap<PgStateFlags, u32> = BTreeMap::new();
         let mut pools: BTreeMap<PoolId, PoolFigures> = BTreeMap::new();
-        let mut left_bytes = 0;
+        let (mut left_bytes, mut scope, mut oldest) = (0, DigestScope::default(), map.epoch());
+        let mut reports = self.pgs.iter().peekable();
         self.not_serving.clear();
         for pool in map.pools.values() {
             let figures = pools.entry(pool.id).or_default();
             figures.rates = rates.get(&pool.id).copied().unwrap_or_default();
             figures.done = self.done.get(&pool.id).copied().unwrap_or_default();
             add(&mut digest.rates, &figures.rates);
-            for seed in 0..pool.pg_num {
-                let pg = PgId { pool: pool.id, seed };
-                let statistics = self.state_of(now, map, pg);
-                *states.entry(statistics.state).or_default() += 1;
-                figures.states.push(statistics.state);
+            for (pg, interval) in pool.pgs().zip(self.intervals.of(pool.id)) {
+                let placement = &interval.placement;
+                let unreported;
+                let (statistics, state) = match reports.next_if(|(reported, _)| **reported == pg) {
+                    None => {
+                        unreported = without_report(map, pg, placement);
+                        (&unreported, unreported.state)
+                    }
+                    Some((_, (reporter, Reported { at, what }))) => {
+                        let is_stale = placement.acting_primary != Some(*reporter) || now.since(*at) > REPORT_AGE_MAX;
+                        let is_outdated =
+                            what.epoch < interval.since || (what.epoch < map.epoch() && has_moved(what, placement));
+                        // Without a primary, no newer report can come, and the last one is all there is to know.
+                        scope.outdated_pgs.extend((is_outdated && placement.acting_primary.is_some()).then_some(pg));
+                        if is_stale {
+                            (what, PgStateFlags::STALE.with(without_service(what.state)))
+                        } else if is_outdated {
+                            (what, what.state.without(PgStateFlags::CLEAN))
+                        } else {
+                            oldest = oldest.min(what.epoch);
+                            (what, what.state)
+                        }
+                    }
+                };
+                *states.entry(state).or_default() += 1;
+                figures.states.push(state);
                 figures.objects += statistics.objects;
                 figures.bytes += statistics.bytes;
                 digest.copies += statistics.objects * u64::from(pool.size);
@@ -152,27 +191,24 @@ impl Collector {
                 digest.unfound_objects += statistics.unfound_objects;
                 left_bytes += statistics.left_bytes;
                 digest.scrub_errors += statistics.scrub.as_ref().map_or(0, |scrub| scrub.errors);
-                if !statistics.state.contains(PgStateFlags::ACTIVE) || statistics.state.contains(PgStateFlags::STALE) {
+                if !is_serving(state) {
                     self.not_serving.insert(pg);
                 }
-                let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);
-                if statistics.state != clean {
-                    digest.pgs_not_clean.push(statistics);
+                if state != PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN) {
+                    digest.pgs_not_clean.push(PgStatistics { state, ..statistics.clone() });
                 }
             }
         }
-        if digest.pgs_not_clean.len() > PGS_LISTED_MAX {
-            // The commands for a PG that does not serve need its row.
-            digest.pgs_not_clean.sort_by_key(|row| !self.not_serving.contains(&row.pg));
-            digest.pgs_not_clean.truncate(PGS_LISTED_MAX);
-            digest.pgs_not_clean.sort_by_key(|row| row.pg);
-        }
+        scope.epoch = if oldest < self.intervals.unbroken_since { oldest } else { map.epoch() };
         let fresh = self.osds.values().filter(|report| now.since(report.at) <= REPORT_AGE_MAX);
         digest.slow_osds = self.slowness.look(now, map, &fresh.map(|report| &report.what).collect::<Vec<_>>());
         digest.copying = self.copy_progress(now, left_bytes);
         digest.pg_states = states.into_iter().collect();
         digest.pools = pools.iter().map(|(pool, figures)| (*pool, figures.objects, figures.bytes)).collect();
-        Figures { digest, pools, stores: self.stores.clone(), space: self.space_report(map, &rates) }
+        (
+            Figures { digest, pools, stores: self.stores.clone(), space: self.paced_space_report(now, map, &rates) },
+            scope,
+        )
     }
 
     pub(crate) fn served(&self) -> &BTreeMap<OsdId, IoCounters> {
@@ -188,38 +224,6 @@ impl Collector {
         let (since, before) = *self.copying.get_or_insert((now, copied));
         let copied_bytes = copied.saturating_sub(before);
         Some(CopyProgress { left_bytes, copied_bytes, seconds: now.since(since).as_secs() })
-    }
-
-    fn state_of(&self, now: Time, map: &PublishedMap, pg: PgId) -> PgStatistics {
-        let placement = map.place(pg);
-        let Some((reporter, report)) = self.pgs.get(&pg) else {
-            let state = if map.creating_pgs.contains(&pg) { PgStateFlags::CREATING } else { PgStateFlags::default() };
-            return PgStatistics {
-                pg,
-                state,
-                epoch: map.epoch(),
-                last_update: types::LogVersion::ZERO,
-                up: placement.up.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).collect(),
-                acting: placement.acting.into_iter().map(|osd| osd.unwrap_or(map::HOLE)).collect(),
-                objects: 0,
-                bytes: 0,
-                degraded_copies: 0,
-                misplaced_copies: 0,
-                unfound_objects: 0,
-                last_epoch_clean: types::Epoch::ZERO,
-                io: IoCounters::default(),
-                left_bytes: 0,
-                scrub: None,
-            };
-        };
-        let mut statistics = report.what.clone();
-        let from_primary = placement.acting_primary == Some(*reporter);
-        if !from_primary || now.since(report.at) > REPORT_AGE_MAX {
-            statistics.state = PgStateFlags::STALE.with(without_service(statistics.state));
-        } else if statistics.epoch < map.epoch() && has_moved(&statistics, &placement) {
-            statistics.state = statistics.state.without(PgStateFlags::CLEAN);
-        }
-        statistics
     }
 
     fn forget_what_is_gone(&mut self, map: &ClusterMap) {
@@ -250,6 +254,32 @@ impl Collector {
     }
 }
 
+/// The row of a PG that no OSD has reported.
+fn without_report(map: &PublishedMap, pg: PgId, placement: &Placement) -> PgStatistics {
+    let with_holes = |set: &[Option<OsdId>]| set.iter().map(|osd| osd.unwrap_or(map::HOLE)).collect();
+    PgStatistics {
+        pg,
+        state: if map.creating_pgs.contains(&pg) { PgStateFlags::CREATING } else { PgStateFlags::default() },
+        epoch: map.epoch(),
+        last_update: types::LogVersion::ZERO,
+        up: with_holes(&placement.up),
+        acting: with_holes(&placement.acting),
+        objects: 0,
+        bytes: 0,
+        degraded_copies: 0,
+        misplaced_copies: 0,
+        unfound_objects: 0,
+        last_epoch_clean: Epoch::ZERO,
+        io: IoCounters::default(),
+        left_bytes: 0,
+        scrub: None,
+    }
+}
+
+pub(crate) fn is_serving(state: PgStateFlags) -> bool {
+    state.contains(PgStateFlags::ACTIVE) && !state.contains(PgStateFlags::STALE)
+}
+
 /// A state without the claim that the group serves.
 fn without_service(state: PgStateFlags) -> PgStateFlags {
     PgStateFlags(state.0 & !(PgStateFlags::CLEAN.0 | PgStateFlags::STALE.0))
@@ -260,7 +290,7 @@ fn figures(counters: &mut IoCounters) -> [&mut u64; 6] {
     [read_ops, read_bytes, write_ops, write_bytes, recovered_objects, recovered_bytes]
 }
 
-fn has_moved(report: &PgStatistics, placement: &map::Placement) -> bool {
+fn has_moved(report: &PgStatistics, placement: &Placement) -> bool {
     let differs = |reported: &[OsdId], placed: &[Option<OsdId>]| {
         reported.iter().filter(|osd| **osd != map::HOLE).ne(placed.iter().flatten())
     };
@@ -309,23 +339,6 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_of_unclean_pgs_keeps_those_that_do_not_serve() {
-        let mut map = tests_maps::MapBuilder::new(&["a"]).unwrap();
-        map.add_osd(0, "host", 1).unwrap();
-        map.add_pool(map::Pool { size: 1, min_size: 1, ..tests_maps::replicated_pool(PoolId(1), "p", 1024) });
-        let (map, at) = (map.build().unwrap(), Time::from_milliseconds(1000));
-        let mut report = sample::report(OsdId(0), &map, 0);
-        let unreported = report.pgs.pop().unwrap().pg;
-        for row in &mut report.pgs {
-            row.state = PgStateFlags::ACTIVE;
-        }
-        let mut collector = Collector::default();
-        collector.note(at, report);
-        let listed = collector.figures(at, &map).digest.pgs_not_clean;
-        assert_eq!((listed.len(), listed.last().unwrap().pg), (PGS_LISTED_MAX, unreported));
-    }
-
-    #[test]
     fn a_stale_group_is_not_called_clean() {
         let clean = PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN);
         assert_eq!(without_service(clean), PgStateFlags::ACTIVE);
@@ -341,7 +354,7 @@ mod tests {
             (report.pgs[0].up, report.pgs[0].acting) = (osds.clone(), osds);
             let mut collector = Collector::default();
             collector.note(at, report);
-            assert_eq!(collector.state_of(at, &map, pg).state.to_string(), state);
+            assert_eq!(collector.figures(at, &map).pools[&pg.pool].states[0].to_string(), state);
         }
     }
 

@@ -11,6 +11,7 @@ mod board;
 mod buckets;
 mod collector;
 mod commands;
+mod digests;
 mod history;
 mod http;
 mod inquiries;

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use client::{Cluster, Config};
 use futures::future::BoxFuture;
-use map::{ClusterMap, ConfigOption, ConfigSubject};
+use map::{ClusterMap, ConfigOption, ConfigSubject, Mapping};
 use net::{
     ClientAccess, Identity, Service, ServiceTickets,
     control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
@@ -21,13 +21,14 @@ use tokio::{
     net::TcpListener,
     sync::{Notify, mpsc},
 };
-use types::{BootNonce, EntityKind, EntityName, Epoch, Error};
-use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare, SpaceReport};
+use types::{BootNonce, EntityKind, EntityName, Epoch, Error, Release};
+use wire::{CommandAnswer, CommandRequest, ControlReply, ControlRequest, MapShare, MessageReply, SpaceReport};
 
 use crate::{
     Collector, Extensions, ManagerSettings, admin,
     api::Gateways,
     board::{Board, Role},
+    digests::{Updates, shortened},
     http::{Site, metrics_router, router, serve},
     inquiries,
     shared_state::{Manager, lock, ticks},
@@ -239,8 +240,8 @@ async fn session_key(config: &Config, cluster: &Cluster) -> Result<client::Clust
     Ok(client::ClusterKey(*key.expose()))
 }
 
-/// Sends a beacon every second, and at once when this manager becomes active or all PGs do. The active manager's beacon
-/// carries the digest, which the dashboard also shows.
+/// Sends a beacon every second, and at once when this manager becomes active, when all PGs do, or when a map moves some.
+/// The active manager also sends the digest, which the dashboard shows as well.
 async fn beat(
     name: &str,
     manager: &Manager,
@@ -251,33 +252,53 @@ async fn beat(
     let Manager { cluster, board, .. } = manager;
     let mut beacon = ticks(BEACON_INTERVAL);
     let is_active = |map: &ClusterMap| map.managers.active.as_ref().is_some_and(|manager| manager.nonce == nonce);
-    let mut active = false;
+    let (mut active, mut updates) = (false, Updates::new(nonce));
+    // A standby receives no reports, and so has no use for a mapping.
+    let mut mapping: Option<Mapping> = None;
     loop {
-        tokio::select! {
-            _ = beacon.tick() => {}
-            () = all_serve.notified() => {}
-            Ok(_) = cluster.wait_for(|map| is_active(map) != active) => {}
-        }
+        let followed = mapping.as_ref().map(|mapping| mapping.map().epoch());
+        let is_news = |map: &ClusterMap| is_active(map) != active || followed.is_some_and(|epoch| epoch != map.epoch);
+        let is_due = tokio::select! {
+            _ = beacon.tick() => true,
+            () = all_serve.notified() => true,
+            Ok(_) = cluster.wait_for(is_news) => false,
+        };
         let map = cluster.map();
         control.follow(map.map().monitor_addresses());
         let level = manager.settings().word(ConfigOption::LogLevel);
         telemetry::logging::follow_level(level);
-        active = is_active(map.map());
-        // A standby hears no reports and knows nothing.
-        let digest = active.then(|| {
-            let mut figures = lock(&manager.collector).figures(boot_clock_now(), &map);
+        active = is_active(&map);
+        let mut digest = None;
+        if active {
+            let mapping = mapping.get_or_insert_with(|| Mapping::of(&map));
+            if !Arc::ptr_eq(mapping.map(), &map) {
+                mapping.follow(&map);
+            }
+            if !(lock(&manager.collector).follow(mapping) || is_due || followed.is_none()) {
+                continue;
+            }
+            let (mut figures, scope) = lock(&manager.collector).scoped_figures(boot_clock_now(), &map);
             manager.add_overdue_scrubs(&mut figures.digest);
             board.set_served(lock(&manager.collector).served().clone());
-            let digest = Box::new(figures.digest.clone());
             board.publish(wall_clock_milliseconds(), Arc::clone(&map), figures);
-            digest
-        });
-        if !active {
+            let figures = board.figures();
+            let call = |message: wire::ControlMessage| async move {
+                MessageReply::try_from(control.send(&message.into(), ANSWER_DEADLINE).await?)
+            };
+            let has_gate = map.daemons_support(Release::SEVENTH);
+            match if has_gate { updates.send(&figures, &scope, call).await } else { Err(wire::unknown_message()) } {
+                Ok(()) => board.acknowledged_digests.increment(),
+                Err(error) if wire::is_unknown_message(&error) => digest = Some(Box::new(shortened(&figures.digest))),
+                Err(error) => tracing::info!(%error, "cannot send the PG statistics to the monitors"),
+            }
+        } else {
+            mapping = None;
             board.stand_by();
         }
+        let has_digest = digest.is_some();
         let request = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest };
         match control.call(request, ANSWER_DEADLINE).await {
-            Ok(ControlReply::Done) if active => board.acknowledged_digests.increment(),
+            Ok(ControlReply::Done) if has_digest => board.acknowledged_digests.increment(),
             Ok(_) => {}
             Err(error) => tracing::info!(%error, "cannot send the beacon to any monitor"),
         }
@@ -291,7 +312,7 @@ async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible 
         interval.tick().await;
         let figures = manager.board.figures();
         if manager.board.role() == Role::Active
-            && manager.cluster.map().daemons_support(types::Release::FOURTH)
+            && manager.cluster.map().daemons_support(Release::FOURTH)
             && let Ok(ControlReply::Failed(error)) | Err(error) =
                 control.call(figures.space.to_request(), ANSWER_DEADLINE).await
         {

@@ -29,6 +29,8 @@ const HISTORY_STORED_EVERY: u64 = 600;
 /// Seconds for which a newly active manager waits for all PGs to report before it plans with what it has.
 const WARM_UP_SECONDS: u64 = 10;
 const OUTLOOK_INTERVAL: Duration = Duration::from_secs(15);
+/// The forecasts skip one interval for each so many PGs, because their cost grows with the PGs.
+const OUTLOOK_PGS: u32 = 15_000;
 /// The yearly disk failure rate, in percent, that is assumed unless the operator gives one.
 pub(crate) const FAILURE_PERCENT_DEFAULT: f64 = 2.0;
 pub(crate) const MONITORS_DEADLINE: Duration = Duration::from_secs(5);
@@ -134,7 +136,12 @@ impl Manager {
                 self.calculate(rest).await
             };
             match outlook.await {
-                Ok(outlook) => self.board.set_outlook(outlook),
+                Ok(outlook) => {
+                    self.board.set_outlook(outlook);
+                    for _ in 0..self.cluster.map().pools.values().map(|pool| pool.pg_num).sum::<u32>() / OUTLOOK_PGS {
+                        interval.tick().await;
+                    }
+                }
                 // The usual cause: this manager is a standby, or has just become active.
                 Err(error) => tracing::debug!(%error, "cannot compute the forecasts"),
             }

@@ -164,7 +164,14 @@ impl Desk {
                     }
                 }
                 Some(outcome) = self.outcomes.recv() => self.hear_outcome(outcome),
-                () = tick => self.hear_tick(),
+                () = tick => {
+                    self.hear_tick();
+                    // The next tick may be due already. Beacons that waited for it as well would seem to be missing.
+                    for _ in 0..self.inquiries.len() {
+                        let Ok(inquiry) = self.inquiries.try_recv() else { break };
+                        self.hear_inquiry(inquiry);
+                    }
+                }
                 inquiry = self.inquiries.recv() => match inquiry {
                     Some(inquiry) => self.hear_inquiry(inquiry),
                     None => return,

@@ -68,8 +68,15 @@ impl Collector {
 
     /// Pool sizes, and the OSDs that take part in recovery.
     pub(crate) fn observation(&self, at_ms: u64, map: &PublishedMap, recovered_bytes: u64) -> Observation {
-        let stored = |pool: &map::Pool| pool.pgs().map(|pg| Some(self.reported(pg)?.bytes)).sum();
-        let copying = map.pgs().filter_map(|pg| self.reported(pg));
+        let reported = |pool: &map::Pool| {
+            let all = self.pgs.range(PgId { pool: pool.id, seed: 0 }..PgId { pool: pool.id, seed: pool.pg_num });
+            all.map(|(_, (_, report))| &report.what)
+        };
+        let stored = |pool: &map::Pool| {
+            let (count, bytes) = reported(pool).fold((0, 0), |(count, bytes), pg| (count + 1, bytes + pg.bytes));
+            (count == pool.pg_num).then_some(bytes)
+        };
+        let copying = map.pools.values().flat_map(|pool| reported(pool));
         let copying = copying
             .filter(|pg| pg.state.contains(PgStateFlags::RECOVERING) || pg.state.contains(PgStateFlags::BACKFILLING));
         let osds: BTreeSet<_> = copying.flat_map(|pg| &pg.up).filter(|osd| map.is_up(**osd)).collect();

@@ -1,12 +1,15 @@
 //! Combines the OSDs' measurements into the allocated space of each PG (decision 0350).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use map::{ClusterMap, HOLE};
-use types::{OsdId, PgId, PoolId, Release, ShardId, ShardedPgId};
+use types::{OsdId, PgId, PoolId, Release, ShardId, ShardedPgId, Time};
 use wire::{IoCounters, PgSpace, SpaceReport};
 
 use super::Collector;
+
+/// A report is computed anew after one second for each so many PGs. The monitors get it four times less often.
+const PGS_PER_SECOND: u64 = 16_000;
 
 impl Collector {
     pub(crate) fn note_space(&mut self, osd: OsdId, mut report: SpaceReport) {
@@ -32,8 +35,23 @@ impl Collector {
         Some((mean, acting.count() as u64))
     }
 
-    /// The report for the monitors.
-    pub(super) fn space_report(&self, map: &ClusterMap, rates: &BTreeMap<PoolId, IoCounters>) -> SpaceReport {
+    /// The report for the monitors. In a large cluster it may be some seconds old.
+    pub(super) fn paced_space_report(
+        &mut self,
+        now: Time,
+        map: &ClusterMap,
+        rates: &BTreeMap<PoolId, IoCounters>,
+    ) -> SpaceReport {
+        if let Some((_, report)) = self.space_report.as_ref().filter(|(expiry, _)| now < *expiry) {
+            return report.clone();
+        }
+        let report = self.space_report(map, rates);
+        let lifetime = Duration::from_secs(report.pgs.len() as u64 / PGS_PER_SECOND);
+        self.space_report = (!lifetime.is_zero()).then(|| (now + lifetime, report.clone()));
+        report
+    }
+
+    fn space_report(&self, map: &ClusterMap, rates: &BTreeMap<PoolId, IoCounters>) -> SpaceReport {
         let mut report = SpaceReport::default();
         for (mut space, count) in map.pgs().filter_map(|pg| self.mean_space(map, pg)) {
             (space.data_bytes, space.omap_bytes) =

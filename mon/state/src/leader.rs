@@ -56,6 +56,8 @@ pub const REQUESTS_PER_ENTRY_MAX: usize = 1024;
 pub const REQUEST_BYTES_PER_ENTRY_MAX: usize = 2 << 20;
 /// How often the leader looks at what time alone changes.
 const TICK: Duration = Duration::from_millis(500);
+/// The tick while PGs wait to be counted for the verdict.
+const COUNTING_TICK: Duration = Duration::from_millis(50);
 /// A leader that was not asked for so long was suspended itself; then the silence of others proves nothing.
 const SUSPENDED_AFTER: Duration = Duration::from_secs(3);
 
@@ -223,6 +225,9 @@ impl Leader {
                 self.next_tick = now + TICK;
             }
             self.plan(now, state, actions);
+            if self.memory.assessor.is_counting() {
+                self.next_tick = self.next_tick.min(now + COUNTING_TICK);
+            }
         }
         if self.checks == Checks::On {
             self.assert_invariants(state);

@@ -127,7 +127,8 @@ pub(super) fn ok_to_stop(view: &View<'_>, arguments: &Arguments) -> Result<Comma
     let is_no = |pool: &Pool, pg: &PgCondition| {
         !pg.acting.is_disjoint(&osds) && !keeps_serving(Copies::complete(pool, pg.acting.iter().copied()))
     };
-    let reported = view.settled_digest().map(|_| pg::reported(view)).unwrap_or_default();
+    let mut reported = view.current_digest().map(|_| pg::reported(view)).unwrap_or_default();
+    reported.retain(|pg, _| !view.is_outdated(*pg));
     let mut conditions = conditions(view, is_no);
     let may_store_others = osds.iter().any(|osd| may_store_other_pgs(view, &conditions, *osd));
     conditions.retain(|pg, condition| {

@@ -282,13 +282,13 @@ pub(super) fn reported<'a>(view: &'a View<'_>) -> BTreeMap<PgId, &'a PgStatistic
 ///
 /// `whole` is the acting set. Whether enough of it is complete is for [`protection::Copies`] to say.
 pub(super) fn conditions(view: &View<'_>) -> BTreeMap<PgId, PgCondition> {
-    if view.settled_digest().is_none() {
+    if view.current_digest().is_none() {
         return BTreeMap::new();
     }
     let (complete, reported) = (lists_all_unclean(view), reported(view));
     let mut placer = view.map.placer();
     let mut conditions = BTreeMap::new();
-    for pg in view.map.map().pgs() {
+    for pg in view.map.map().pgs().filter(|pg| !view.is_outdated(*pg)) {
         if let Some(row) = reported.get(&pg) {
             let osds = |set: &[OsdId]| set.iter().copied().filter(|osd| *osd != HOLE).collect::<BTreeSet<_>>();
             let acting = osds(&row.acting);

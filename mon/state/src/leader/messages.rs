@@ -4,7 +4,7 @@ use types::{EntityName, Error, Release, Result, Time};
 use wire::{ControlMessage, ControlReply, unknown_message};
 
 use super::{Action, Leader, Token};
-use crate::{health, model::state::State};
+use crate::{health, model::state::State, planning::managers};
 
 /// The origin of a typed message.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,9 +44,8 @@ impl Leader {
         message: ControlMessage,
         actions: &mut Vec<Action>,
     ) -> Result<()> {
-        if state.map().is_none() {
-            return Err(Error::retry("the cluster is still bootstrapping; try again in a moment"));
-        }
+        let map =
+            state.map().ok_or_else(|| Error::retry("the cluster is still bootstrapping; try again in a moment"))?;
         sender.release.map_or(Ok(()), |release| state.check_release(&sender.asker, release))?;
         match message {
             ControlMessage::Report(report) => {
@@ -57,6 +56,12 @@ impl Leader {
             }
             ControlMessage::Record { id, request } => {
                 self.handle_record((now, state), sender.clone(), (id, request), actions);
+                Ok(())
+            }
+            ControlMessage::Statistics(update) => {
+                let reply = managers::note_update(now, &mut self.memory, map, &sender.asker, *update)?;
+                self.attention |= self.memory.assessor.is_waiting();
+                actions.push(Action::Answer { token: sender.token, reply: reply.into() });
                 Ok(())
             }
             _ => Err(unknown_message()),

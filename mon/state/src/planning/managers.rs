@@ -6,8 +6,8 @@
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 
 use map::{Change, ManagerEntry, PublishedMap};
-use types::{BootNonce, Error, OsdId, Result, Time};
-use wire::{ClusterDigest, PgStateFlags};
+use types::{BootNonce, EntityKind, EntityName, Error, OsdId, Result, Time};
+use wire::{ClusterDigest, DigestUpdate, MessageReply, PgStateFlags};
 
 use super::{
     memory::{MANAGERS_MAX, ManagerHeard, Memory},
@@ -48,11 +48,47 @@ pub(crate) fn note_beacon(
     }
     let works = active.is_some_and(|active| active.name == name && active.nonce == nonce);
     if let (true, Some(digest)) = (works, digest) {
-        memory.digest = Some((now, Arc::from(digest)));
+        (memory.digest, memory.digest_scope) = (Some((now, Arc::from(digest))), None);
     }
     let entry = ManagerEntry { name: name.clone(), address, nonce };
     memory.managers.insert(name, ManagerHeard { at: now, entry });
     Ok(())
+}
+
+/// Applies an update of the active manager, if it continues the updates that this leader has.
+pub(crate) fn note_update(
+    now: Time,
+    memory: &mut Memory,
+    map: &Arc<PublishedMap>,
+    sender: &EntityName,
+    mut update: DigestUpdate,
+) -> Result<MessageReply> {
+    let active = map.managers.active.as_ref().filter(|active| active.nonce == update.nonce);
+    if active.is_none_or(|active| sender.kind != EntityKind::Mgr || sender.id != active.name) {
+        return Err(Error::denied(format!("{sender} is not the active manager")));
+    }
+    let last = memory.digest_updates.as_ref().filter(|(nonce, ..)| *nonce == update.nonce).map(|(_, last, _)| *last);
+    if last == Some(update.sequence) {
+        return Ok(MessageReply::Done);
+    }
+    // A first update that was delayed must not replace later ones.
+    if last > Some(update.sequence) || !(update.is_first || last.is_some_and(|last| last + 1 == update.sequence)) {
+        return Ok(MessageReply::Differs);
+    }
+    let (nonce, sequence, scope) = (update.nonce, update.sequence, update.scope.take());
+    let old = memory.digest_updates.take().map(|(.., digest)| digest);
+    if scope.is_some() {
+        // This saves a copy of the rows.
+        memory.digest = None;
+    }
+    let digest = Arc::new(update.apply(old.map(Arc::unwrap_or_clone).unwrap_or_default()));
+    if let Some(scope) = scope {
+        memory.symptoms.note_work(now, &digest);
+        memory.digest = Some((now, Arc::clone(&digest)));
+        (memory.digest_scope, memory.digest_map) = (Some(Arc::new(scope)), Some(Arc::clone(map)));
+    }
+    memory.digest_updates = Some((nonce, sequence, digest));
+    Ok(MessageReply::Done)
 }
 
 /// Whether the manager has a current report of any PG. It shows the others as stale, unknown or creating.

@@ -15,7 +15,7 @@ use std::{
 
 use map::{ClusterMap, ManagerEntry};
 use types::{BootNonce, ClientId, Epoch, LogVersion, MonId, OsdId, PgId, PoolId, StoreUsage, Time};
-use wire::{ClusterDigest, FailureEvidence};
+use wire::{ClusterDigest, DigestScope, FailureEvidence};
 
 use super::{
     cluster_network::ClusterNetwork, drain::Drains, failure::Patience, flapping::Flapping, managers::CutOff,
@@ -124,6 +124,10 @@ pub(crate) struct Memory {
     pub mds: Beacons,
     pub cluster_network: ClusterNetwork,
     pub digest: Option<(Time, Arc<ClusterDigest>)>,
+    /// The placement that the digest describes. A digest from a beacon does not say that.
+    pub digest_scope: Option<Arc<DigestScope>>,
+    /// The manager's process, the number of its last update, and the digest so far, which may lack rows.
+    pub digest_updates: Option<(BootNonce, u64, Arc<ClusterDigest>)>,
     /// The map that was published when the digest arrived.
     pub digest_map: Option<Arc<map::PublishedMap>>,
     /// The active manager's last report of allocated space.

@@ -3,7 +3,7 @@
 //!
 //! Invariants
 //! 1. An assessment is made only from PG statistics that describe the present placement, and ends with that placement.
-//! 2. No round maps more than [`PGS_PER_ROUND`] PGs, apart from the unhealthy ones that a digest lists.
+//! 2. In an assessment, a PG whose report is from an earlier interval is unknown.
 //! 3. A goal that is new, or that the pools have missed, counts as reached only after such an assessment.
 //! 4. A pool is removed only if it is recorded as retired, and all its PGs have reported no objects for [`EMPTY_FOR`].
 
@@ -13,14 +13,15 @@ use std::{
     time::Duration,
 };
 
-use map::{ClusterMap, OsdState, Placer, Pool, PoolFlags, PublishedMap};
-use protection::{Copies, Goal, Level, Place, PoolSurvival, Stage, Tally, Topology, Verdict};
+use map::{ClusterMap, Pool, PoolFlags, PublishedMap};
+use protection::{Copies, Goal, Level, PoolSurvival, Stage, Tally, Topology, Verdict};
 use serde::{Deserialize, Serialize};
-use types::{Error, MonId, OsdId, PgId, PoolId, Release, Result, Time};
+use types::{Epoch, Error, MonId, PoolId, Release, Result, Time};
 use wire::ClusterDigest;
 
 use super::{
     failure_domain::{self, Domain},
+    pg_count::{PgCount, Reported, has_same_layout, remapped},
     pools,
     topology::{Hardware, survey},
     usage,
@@ -33,8 +34,6 @@ use crate::model::{
 };
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The PGs that one round maps, which takes some tens of milliseconds.
-const PGS_PER_ROUND: usize = 1024;
 /// How long a retired pool must be empty. An upload that began before the move has ended or failed by then.
 const EMPTY_FOR: Duration = Duration::from_mins(5);
 
@@ -46,9 +45,9 @@ pub(crate) struct Record {
     pub stated: bool,
     /// Whether the last assessment found that the pools meet the goal.
     pub reached: bool,
-    /// Whether `protection set room` has left the move of the pools to the monitors.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub awaits_rooms: bool,
+    /// Whether a goal above the host has left the move of the pools to the monitors.
+    #[serde(rename = "awaits_rooms", default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_move: bool,
 }
 
 impl Record {
@@ -73,26 +72,15 @@ impl Record {
     }
 }
 
-/// The pools as they would be if the acting sets of all PGs were complete.
-#[derive(Debug, Clone)]
-struct Baseline {
-    places: BTreeMap<OsdId, Place>,
-    pools: BTreeMap<PoolId, Tally>,
-    /// The PGs that are counted so far, in the order of the map.
-    counted: usize,
-}
-
-/// The baseline, corrected by the reports.
 #[derive(Debug)]
 struct Assessment {
-    unhealthy: Unhealthy,
+    /// Whether the digest has listed all unhealthy PGs.
+    is_complete: bool,
     pools: BTreeMap<PoolId, PoolSurvival>,
 }
 
-#[derive(Debug, PartialEq, Eq)]
 struct Unhealthy {
-    /// `None` for a PG whose report is not conclusive.
-    pgs: BTreeMap<PgId, Option<Copies>>,
+    pgs: Reported,
     /// Whether all other PGs are healthy.
     is_complete: bool,
 }
@@ -100,7 +88,7 @@ struct Unhealthy {
 impl Unhealthy {
     fn of(view: &View<'_>, digest: &ClusterDigest) -> Self {
         let rows = digest.pgs_not_clean.iter().filter(|row| !row.state.is_healthy());
-        let pgs: BTreeMap<PgId, Option<Copies>> = rows
+        let pgs: Reported = rows
             .map(|row| {
                 let pool = view.map.pools.get(&row.pg.pool).filter(|_| Copies::is_conclusive(row.state));
                 (row.pg, pool.map(|pool| Copies::reported(pool, row)))
@@ -110,12 +98,6 @@ impl Unhealthy {
         let healthy: u64 = healthy.map(|(_, count)| u64::from(*count)).sum();
         Self { is_complete: healthy + pgs.len() as u64 == view.pg_count(), pgs }
     }
-}
-
-/// The copies of a PG if its acting set is complete, and those that the map plans.
-fn placed_copies(placer: &mut Placer<'_>, pool: &Pool, pg: PgId) -> [Copies; 2] {
-    let placement = placer.place(pg);
-    [Copies::complete(pool, placement.acting_osds()), Copies::complete(pool, placement.up_osds())]
 }
 
 /// What the clients of a pool survive.
@@ -130,13 +112,15 @@ pub(crate) fn conclude(map: &PublishedMap, pool: &Pool, tally: &Tally, levels: &
 /// The leader's memory of this service.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Assessor {
-    /// The newest map, and since when its placement holds.
-    placed: Option<(Arc<PublishedMap>, Time)>,
+    /// The newest map, and since which time and epoch its placement holds.
+    placed: Option<(Arc<PublishedMap>, (Time, Epoch))>,
     /// Since when that map's layout holds.
     layout_since: Time,
     /// The last survey, with the state's sequence number and the quorum that it describes.
     surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
-    baseline: Option<Arc<Baseline>>,
+    count: Option<Arc<PgCount>>,
+    /// Whether the last round has left PGs to be counted.
+    is_counting: bool,
     assessment: Option<Arc<Assessment>>,
     /// Since when each retired pool has been empty.
     empty_since: BTreeMap<PoolId, Time>,
@@ -159,7 +143,7 @@ impl Assessor {
     /// What each pool survives, if that is known for the present placement and topology.
     pub fn pools(&self, view: &View<'_>, topology: &Topology) -> Option<&BTreeMap<PoolId, PoolSurvival>> {
         let (placed, _) = self.placed.as_ref()?;
-        let is_current = self.baseline.as_ref()?.places == topology.osds && has_same_placement(placed, view.map);
+        let is_current = self.count.as_ref()?.fits(topology) && has_same_placement(placed, view.map);
         Some(&self.assessment.as_ref().filter(|_| is_current && view.fresh_digest().is_some())?.pools)
     }
 
@@ -194,79 +178,66 @@ impl Assessor {
         if !self.knows_layout(map) {
             self.layout_since = now;
         }
-        let since = self.placed_since(map);
+        let since = self.placed_as(map);
         if since.is_none() {
-            self.baseline = None;
             self.assessment = None;
         }
-        self.placed = Some((Arc::clone(map), since.unwrap_or(now)));
+        self.placed = Some((Arc::clone(map), since.unwrap_or((now, map.epoch))));
+    }
+
+    fn placed_as(&self, map: &ClusterMap) -> Option<(Time, Epoch)> {
+        self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since)
     }
 
     /// Since when the PGs have been placed as in `map`. `None` until a map with that placement has been noted.
     pub fn placed_since(&self, map: &ClusterMap) -> Option<Time> {
-        self.placed.as_ref().filter(|(known, _)| has_same_placement(known, map)).map(|(_, since)| *since)
+        Some(self.placed_as(map)?.0)
     }
 
-    fn is_counting(&self, view: &View<'_>) -> bool {
-        self.baseline.as_ref().is_some_and(|baseline| (baseline.counted as u64) < view.pg_count())
-    }
-
-    /// Adds the next PGs to an unfinished baseline.
-    fn count_more(&mut self, view: &View<'_>, topology: &Topology) {
-        let Some(baseline) = self.baseline.as_mut().map(Arc::make_mut) else { return };
-        let levels = topology.levels();
-        let mut placer = view.map.placer();
-        for pg in view.map.pgs().skip(baseline.counted).take(PGS_PER_ROUND) {
-            let [present, planned] = placed_copies(&mut placer, &view.map.pools[&pg.pool], pg);
-            baseline.pools.entry(pg.pool).or_default().add(&present, &planned, topology, &levels);
-            baseline.counted += 1;
+    /// See [`View::current_digest`]. A digest without a scope is trusted only some time after a change.
+    pub fn current_digest<'v>(&self, view: &'v View<'_>) -> Option<&'v ClusterDigest> {
+        let (time, epoch) = self.placed_as(view.map)?;
+        match &view.memory.digest_scope {
+            Some(scope) => view.fresh_digest().filter(|_| scope.epoch >= epoch),
+            None => view.digest_settled_since(time),
         }
+    }
+
+    /// Whether there is no assessment, so that a digest deserves a round.
+    pub fn is_waiting(&self) -> bool {
+        self.assessment.is_none()
+    }
+
+    pub fn is_counting(&self) -> bool {
+        self.is_counting
     }
 
     fn assess(&mut self, view: &View<'_>, topology: &Topology) {
-        let Some(digest) = self.placed_since(view.map).and_then(|since| view.digest_settled_since(since)) else {
-            self.assessment = None;
-            return;
-        };
-        if self.baseline.as_ref().is_none_or(|baseline| baseline.places != topology.osds) {
-            self.assessment = None;
-            self.baseline = Some(Arc::new(Baseline { places: topology.osds.clone(), pools: [].into(), counted: 0 }));
+        let known = self.assessment.take();
+        self.is_counting = false;
+        let Some((digest, (map, _))) = self.current_digest(view).zip(self.placed.as_ref()) else { return };
+        let Unhealthy { mut pgs, is_complete } = Unhealthy::of(view, digest);
+        pgs.extend(view.memory.digest_scope.iter().flat_map(|scope| &scope.outdated_pgs).map(|pg| (*pg, None)));
+        self.count.take_if(|count| !count.fits(topology));
+        let count = Arc::make_mut(self.count.get_or_insert_with(|| Arc::new(PgCount::new(map, topology))));
+        if !count.follow(map, pgs) && known.as_ref().is_some_and(|known| known.is_complete == is_complete) {
+            self.assessment = known;
+        } else if count.step(topology) {
+            let levels = topology.levels();
+            let survival = |pool: &Arc<Pool>| (pool.id, conclude(map, pool, &count.tally(pool, is_complete), &levels));
+            self.assessment =
+                Some(Arc::new(Assessment { is_complete, pools: map.pools.values().map(survival).collect() }));
+        } else {
+            self.is_counting = true;
         }
-        if self.is_counting(view) {
-            self.count_more(view, topology);
-        }
-        let Some(baseline) = self.baseline.as_ref().filter(|_| !self.is_counting(view)) else { return };
-        let unhealthy = Unhealthy::of(view, digest);
-        if self.assessment.as_ref().is_some_and(|known| known.unhealthy == unhealthy) {
-            return;
-        }
-        let levels = topology.levels();
-        let mut placer = view.map.placer();
-        let mut pools = BTreeMap::new();
-        for pool in view.map.pools.values() {
-            let mut tally = baseline.pools.get(&pool.id).cloned().unwrap_or_default();
-            let mut unlisted = pool.pg_num;
-            for (pg, reported) in unhealthy.pgs.iter().filter(|(pg, _)| pg.pool == pool.id && pg.seed < pool.pg_num) {
-                let [assumed, planned] = placed_copies(&mut placer, pool, *pg);
-                tally.remove(&assumed, &planned, topology, &levels);
-                match reported {
-                    Some(reported) => tally.add(reported, &planned, topology, &levels),
-                    None => tally.doubt(1),
-                }
-                unlisted -= 1;
-            }
-            tally.doubt(if unhealthy.is_complete { 0 } else { unlisted });
-            pools.insert(pool.id, conclude(view.map, pool, &tally, &levels));
-        }
-        self.assessment = Some(Arc::new(Assessment { unhealthy, pools }));
     }
 }
 
 /// Removes the erasure-coded pools that the S3 data has left. Even when empty, they would keep hosts from stopping.
 fn remove_retired_pools(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
     let is_reported = |id: PoolId| {
-        let unhealthy = assessor.assessment.as_ref().map(|assessment| &assessment.unhealthy);
-        unhealthy.is_some_and(|unhealthy| unhealthy.is_complete && unhealthy.pgs.keys().all(|pg| pg.pool != id))
+        assessor.assessment.as_ref().is_some_and(|assessment| assessment.is_complete)
+            && assessor.count.as_ref().is_some_and(|count| !count.has_unhealthy(id))
     };
     let is_unused = |pool: &&Arc<Pool>| {
         Stage::of(pool) == Some(Stage::Retired)
@@ -287,24 +258,9 @@ fn remove_retired_pools(assessor: &mut Assessor, view: &View<'_>, draft: &mut Dr
     Ok(())
 }
 
-/// Whether two maps have the same OSDs, weights, rules and pool sizes, and no OSD has restarted in between.
-fn has_same_layout(old: &ClusterMap, new: &ClusterMap) -> bool {
-    let osd = |(id, state): (&OsdId, &OsdState)| (*id, state.up, state.up_from, state.weight);
-    let pool = |pool: &Arc<Pool>| (pool.id, [pool.size, pool.write_min_size(), pool.crush_rule]);
-    old.epoch == new.epoch
-        || (old.osds.iter().map(osd).eq(new.osds.iter().map(osd))
-            && old.pools.values().map(pool).eq(new.pools.values().map(pool))
-            && old.crush == new.crush)
-}
-
 /// Whether two maps have the same layout, and give every PG the same OSDs.
 fn has_same_placement(old: &ClusterMap, new: &ClusterMap) -> bool {
-    let pgs = |pool: &Arc<Pool>| [pool.pg_num, pool.pgp_num];
-    old.epoch == new.epoch
-        || (has_same_layout(old, new)
-            && old.pools.values().map(pgs).eq(new.pools.values().map(pgs))
-            && old.pg_temp == new.pg_temp
-            && (&old.pg_upmap, &old.pg_upmap_items) == (&new.pg_upmap, &new.pg_upmap_items))
+    old.epoch == new.epoch || remapped(old, new).is_some_and(|mut pgs| pgs.next().is_none())
 }
 
 /// Why a pool's settings cannot meet a goal, wherever CRUSH puts its PGs.
@@ -347,8 +303,8 @@ pub(crate) fn pool_shortfalls(
 /// Assesses the pools when that is due, and updates the stored goal.
 pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
     if view.now < assessor.next {
-        if let Some((.., hardware)) = assessor.surveyed.clone().filter(|_| assessor.is_counting(view)) {
-            assessor.count_more(view, &hardware.topology);
+        if let Some((.., hardware)) = assessor.surveyed.clone().filter(|_| assessor.is_waiting()) {
+            assessor.assess(view, &hardware.topology);
         }
         return Ok(());
     }

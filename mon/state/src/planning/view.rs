@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use map::PublishedMap;
-use types::{EntityName, Error, MonId, PoolId, Result, Time};
+use types::{EntityName, Error, MonId, PgId, PoolId, Result, Time};
 use wire::{ClusterDigest, PgStateFlags};
 
 use super::memory::Memory;
@@ -16,6 +16,13 @@ use crate::model::{
 
 /// After a change of the map every OSD has reported on it and the manager has passed that on: several report intervals.
 const SETTLED_AFTER: Duration = Duration::from_secs(10);
+
+/// What each OSD adds to the limits of the key-value store: its key, its enrollment, the key of its disk, and its part of
+/// its host's records.
+const KEYS_PER_OSD: usize = 4;
+const KEY_BYTES_PER_OSD: usize = 1024;
+/// Further OSDs add nothing, because a backup of the monitors must fit into one message.
+const COUNTED_OSDS_MAX: usize = 25_000;
 
 /// The replicated state and the leader's memory at one moment.
 pub(crate) struct View<'a> {
@@ -51,6 +58,16 @@ impl View<'_> {
         // Epochs that move nothing, such as those of snapshots, may follow each other without a pause.
         let since = self.memory.assessor.placed_since(self.map).or(self.memory.epoch_since.map(|(_, since)| since))?;
         self.digest_settled_since(since)
+    }
+
+    /// The newest digest, if it describes the present placement of all PGs but the [outdated](Self::is_outdated) ones.
+    pub fn current_digest(&self) -> Option<&ClusterDigest> {
+        self.memory.assessor.current_digest(self)
+    }
+
+    /// Whether the digest's row of a PG is from an earlier interval.
+    pub fn is_outdated(&self, pg: PgId) -> bool {
+        self.memory.digest_scope.as_ref().is_some_and(|scope| scope.outdated_pgs.binary_search(&pg).is_ok())
     }
 
     /// The newest digest, if all of it describes a placement that has held since this time.
@@ -115,21 +132,21 @@ pub(crate) fn quorum_names(view: &View<'_>) -> Vec<String> {
 
 /// Refuses a value for which there is no room.
 pub(crate) fn check_room(view: &View<'_>, draft: &Draft, key: &str, value_bytes: usize) -> Result<()> {
+    let osds = view.map.osds.len().min(COUNTED_OSDS_MAX);
+    let (keys_max, bytes_max) = (KEYS_MAX + osds * KEYS_PER_OSD, KEYS_SUM_BYTES_MAX + osds * KEY_BYTES_PER_OSD);
     let is_new = draft.key(view.state, key).is_none();
     let planned = draft.planned_keys();
     let new_planned =
         planned.iter().filter(|(key, value)| value.is_some() && !view.state.keys().contains_key(*key)).count();
-    if is_new && view.state.keys().len() + new_planned >= KEYS_MAX {
-        return Err(Error::full(format!("the limit of {KEYS_MAX} keys is reached; remove some keys first")));
+    if is_new && view.state.keys().len() + new_planned >= keys_max {
+        return Err(Error::full(format!("the limit of {keys_max} keys is reached; remove some keys first")));
     }
     let planned_bytes: usize =
         planned.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len)).sum();
     // What planned values replace is counted as if it stayed: the bound is kept, a little early at worst.
     let bytes = view.state.keys_bytes() + planned_bytes + key.len() + value_bytes;
-    if bytes > KEYS_SUM_BYTES_MAX {
-        return Err(Error::full(format!(
-            "the key-value store would hold {bytes} bytes; the limit is {KEYS_SUM_BYTES_MAX}"
-        )));
+    if bytes > bytes_max {
+        return Err(Error::full(format!("the key-value store would hold {bytes} bytes; the limit is {bytes_max}")));
     }
     Ok(())
 }

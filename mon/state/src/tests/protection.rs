@@ -1,6 +1,8 @@
 //! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
 
 mod planner;
+mod racks;
+mod updates;
 
 use std::{sync::Arc, time::Duration};
 
@@ -140,7 +142,12 @@ impl Fleet {
         self.send_beacons();
     }
 
-    fn send_beacons(&mut self) {
+    fn tick_osds(&mut self) {
+        self.rig.wait(Duration::from_secs(1));
+        self.send_osd_beacons();
+    }
+
+    fn send_osd_beacons(&mut self) {
         for (osd, total_bytes) in (0..).map(OsdId).zip(self.capacities.clone()) {
             if self.rig.map().osds[&osd].up {
                 let epoch = self.rig.map().epoch;
@@ -150,6 +157,10 @@ impl Fleet {
                 self.rig.ask(EntityName::osd(osd), beacon);
             }
         }
+    }
+
+    fn send_beacons(&mut self) {
+        self.send_osd_beacons();
         let pgs: u32 = self.rig.map().pools.values().map(|pool| pool.pg_num).sum();
         let clean = (CLEAN, pgs - u32::try_from(self.unclean.len()).unwrap());
         let digest = ClusterDigest {
@@ -315,8 +326,8 @@ fn a_conversion_that_cannot_work_changes_nothing() {
     assert!(three_hosts().refusal("protection set host --erasure").contains("no S3 gateway"));
     let mut fleet = with_s3_data();
     for (preparation, goal, cause) in [
-        ("status", "none", "needs the goal disk, host or room"),
-        ("status", "auto", "needs the goal disk, host or room"),
+        ("status", "none", "needs a goal such as disk, host or rack"),
+        ("status", "auto", "needs a goal such as disk, host or rack"),
         ("status", "room", "at least 3 rooms"),
         ("osd down 0", "host", "osd.0 is down"),
         ("osd pool set .s3.data failure_domain host", "disk", "has the operator's settings"),
