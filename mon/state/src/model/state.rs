@@ -37,13 +37,13 @@ pub const INCREMENTS_BYTES_MAX: usize = 64 << 20;
 pub const LOG_LINES_MAX: usize = 1000;
 /// Bytes of one line of the cluster log.
 pub const LOG_LINE_BYTES_MAX: usize = 1024;
-/// Keys in the key/value store. It is for small settings of faces and tools, not for data.
+/// Keys in the key/value store, besides those for OSDs. It is for small settings of faces and tools, not for data.
 pub const KEYS_MAX: usize = 10_000;
 /// Bytes of a key.
 pub const KEY_BYTES_MAX: usize = 256;
 /// Bytes of one value; Ceph's `mon_config_key_max_entry_size`.
 pub const KEY_VALUE_BYTES_MAX: usize = 64 << 10;
-/// Bytes of all keys and values: they are part of each snapshot.
+/// Bytes of all keys and values, besides those for OSDs: they are part of each snapshot.
 pub const KEYS_SUM_BYTES_MAX: usize = 16 << 20;
 
 /// Keys of the key/value store that belong to the monitors themselves; commands of their own change them.
@@ -58,6 +58,8 @@ pub(crate) mod reserved {
     pub(crate) const S3_POOLS_KEY: &str = "monitors/s3-pools";
     /// The protection goal, as JSON. Written from release 5 on.
     pub(crate) const PROTECTION_KEY: &str = "monitors/protection";
+    /// The id of the bucket in which primaries are preferred, or `null`, as JSON.
+    pub(crate) const PRIMARY_LOCATION_KEY: &str = "monitors/primaries/location";
     /// What was wrong when the leader looked last.
     pub(crate) const HEALTH_KEY: &str = "health/checks";
     /// OSDs that lead nobody because their device is slow, with the primary affinity that they had.

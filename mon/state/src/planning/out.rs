@@ -2,6 +2,8 @@
 //!
 //! Ceph: `mon_osd_down_out_interval`, `mon_osd_down_out_subtree_limit`, `mon_osd_min_in_ratio`, flag `noout`.
 
+use std::collections::BTreeMap;
+
 use map::{Change, ClusterFlags, ClusterMap, Weight};
 use types::{OsdId, Result, Time};
 
@@ -25,11 +27,12 @@ pub(crate) fn plan_out(now: Time, settings: &Settings, memory: &mut Memory, draf
         })
         .map(|(osd, _)| *osd)
         .collect();
+    let mut is_down = BTreeMap::new();
     for osd in due {
         let map = draft.map();
         let Some(state) = map.osds.get(&osd) else { continue };
         if state.flags.contains(ClusterFlags::NOOUT)
-            || is_large_subtree_down(map, osd)
+            || is_large_subtree_down(map, osd, &mut is_down)
             || !leaves_enough_in(settings, map)
         {
             continue;
@@ -61,14 +64,16 @@ fn note_down(now: Time, memory: &mut Memory, map: &ClusterMap) {
 
 /// Whether a whole rack, or something larger than a rack, lies down around this OSD: then a power feed or a switch is at
 /// fault, and copying everything elsewhere would be the wrong answer. The root itself does not count.
-fn is_large_subtree_down(map: &ClusterMap, osd: OsdId) -> bool {
+///
+/// `is_down` keeps the result for each bucket, because every OSD of a failed rack asks again in each round.
+fn is_large_subtree_down(map: &ClusterMap, osd: OsdId, is_down: &mut BTreeMap<i32, bool>) -> bool {
     let Some(rack) = map.crush.type_by_name(DOWN_OUT_SUBTREE_LIMIT) else { return false };
     hierarchy::ancestors(&map.crush, osd)
         .into_iter()
         .filter(|bucket| map.crush.item_type(*bucket).is_some_and(|kind| kind >= rack))
         .filter(|bucket| map.crush.parent_of(*bucket).is_some())
         .any(|bucket| {
-            let members = hierarchy::osds_below(&map.crush, bucket);
-            !members.iter().any(|member| map.osds.get(member).is_some_and(|state| state.up))
+            let all_down = || !hierarchy::osds_below(&map.crush, bucket).into_iter().any(|member| map.is_up(member));
+            *is_down.entry(bucket).or_insert_with(all_down)
         })
 }

@@ -81,3 +81,14 @@ fn a_request_has_at_most_16_patterns() {
     let digest = |count| RecordWatch::default().digest(&rig.states[0], &admin(), &vec!["**".to_owned(); count]);
     assert!(digest(16).is_ok() && digest(17).is_err());
 }
+
+#[test]
+fn each_osd_makes_room_for_its_own_records() {
+    let mut rig = Rig::new();
+    let missing = crate::KEYS_MAX - rig.states[0].keys().len();
+    rig.store_all((0..missing).map(|number| format!("filler/{number}")), "");
+    let refusal = rig.command("config-key set one 1");
+    assert!(matches!(refusal, ControlReply::Failed(error) if error.message.contains("limit of 10000 keys")));
+    rig.ask(EntityName::osd(types::OsdId(0)), super::rig::boot(0, "a", 1, 0, 1 << 40));
+    allowed(&mut rig, &admin(), "auth enroll osd.0 a");
+}

@@ -247,6 +247,10 @@ impl Rig {
 
     /// Stores a record past all checks.
     pub fn store(&mut self, key: &str, value: &'static str) {
+        self.store_all([key.to_owned()], value);
+    }
+
+    pub fn store_all(&mut self, keys: impl IntoIterator<Item = String>, value: &'static str) {
         let state = &self.states[0];
         let entry = crate::Entry {
             sequence: state.sequence() + 1,
@@ -254,7 +258,7 @@ impl Rig {
             time_ms: state.time_ms(),
             map: crate::MapStep::Keep,
             answers: Vec::new(),
-            keys: vec![(key.to_owned(), Some(value.into()))],
+            keys: keys.into_iter().map(|key| (key, Some(value.into()))).collect(),
             log: Vec::new(),
             forget_through: None,
         };
