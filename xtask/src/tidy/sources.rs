@@ -54,6 +54,8 @@ const MESSAGE_READERS: [&str; 5] = [
     "services/s3/src/migration/versions.rs",
     "services/s3/workers/src/replication/to_s3.rs",
 ];
+/// This file exports the rows of a table. A list of their names would declare each row a second time.
+const TABLE_CRATE: &str = "mon/records/src/lib.rs";
 
 /// Lines after which a file probably has two ideas.
 const LINES_WARNED: usize = 900;
@@ -150,7 +152,7 @@ fn check_library_file(source: &Source, code: &str, findings: &mut Findings) {
                 "lib.rs and mod.rs hold docs, `mod` lines and re-exports; this item belongs in a file of its own";
             findings.refuse_line(&source.path, line, "library file", advice);
         }
-        if words.first() == Some(&"use") && item.contains('*') && item.contains("pub ") {
+        if words.first() == Some(&"use") && item.contains('*') && item.contains("pub ") && source.path != TABLE_CRATE {
             findings.refuse_line(&source.path, line, "wildcard", "name each re-export");
         }
         rest = &rest[length..];
