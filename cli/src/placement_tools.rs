@@ -36,12 +36,12 @@ impl PlacementTool {
 
     /// Runs the tool with the arguments behind its name; prints what it says and ends as it ends.
     pub fn run(self, arguments: &[String]) -> ExitCode {
-        let mut files = RealFiles;
+        let mut files = RealFiles::default();
         let output = match self {
             Self::Crush => crush_tool(arguments, &mut files),
             Self::OsdMap => osdmap_tool(arguments, wall_clock_milliseconds(), &mut files),
         };
-        match print(&output) {
+        match print(&output, files.piped.as_deref()) {
             Ok(()) => ExitCode::from(output.code),
             // Whoever read us has gone, as `head` does; there is nobody to tell.
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => ExitCode::from(output.code),
@@ -53,14 +53,22 @@ impl PlacementTool {
     }
 }
 
-fn print(output: &Output) -> io::Result<()> {
+/// A `piped` file has standard output to itself.
+fn print(output: &Output, piped: Option<&[u8]>) -> io::Result<()> {
     io::stderr().write_all(output.stderr.as_bytes())?;
+    if piped.is_some() {
+        io::stderr().write_all(output.stdout.as_bytes())?;
+    }
     let mut stdout = io::stdout().lock();
-    stdout.write_all(output.stdout.as_bytes())?;
+    stdout.write_all(piped.unwrap_or(output.stdout.as_bytes()))?;
     stdout.flush()
 }
 
-struct RealFiles;
+#[derive(Default)]
+struct RealFiles {
+    /// The content of the file `-`.
+    piped: Option<Vec<u8>>,
+}
 
 impl Files for RealFiles {
     fn read(&mut self, path: &str) -> Result<Vec<u8>, String> {
@@ -79,8 +87,11 @@ impl Files for RealFiles {
     }
 
     fn write(&mut self, path: &str, content: &[u8]) -> Result<(), String> {
-        let written = if path == "-" { io::stdout().write_all(content) } else { fs::write(path, content) };
-        written.map_err(|error| reason(&error))
+        if path == "-" {
+            self.piped.get_or_insert_default().extend(content);
+            return Ok(());
+        }
+        fs::write(path, content).map_err(|error| reason(&error))
     }
 }
 
@@ -112,6 +123,6 @@ mod tests {
 
     #[test]
     fn an_endless_map_is_refused() {
-        assert_eq!(RealFiles.read("/dev/zero").unwrap_err(), "/dev/zero is too large: the limit is 16 MiB");
+        assert_eq!(RealFiles::default().read("/dev/zero").unwrap_err(), "/dev/zero is too large: the limit is 16 MiB");
     }
 }

@@ -166,6 +166,7 @@ pub(crate) fn cluster_directory(
             Ok(usual.to_owned())
         }
         (None, None) => {
+            cli::load_config(named)?;
             let file = absolute(cli::find_config(named)?)?;
             anyhow::ensure!(
                 !differ(&file, &file.with_file_name("ika.toml")),

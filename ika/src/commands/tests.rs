@@ -80,7 +80,8 @@ fn every_command_that_only_lists_or_shows_declares_it() {
     let all = tree();
     visit("", &all, &mut |path, command| {
         let help = command.get_about().map(ToString::to_string).unwrap_or_default();
-        let only_shows = (help.starts_with("List ") || help.starts_with("Show ")) && !help.starts_with("Show or ");
+        let may_change = ["Show or ", ", creating ", "(sent by "].iter().any(|words| help.contains(words));
+        let only_shows = (help.starts_with("List ") || help.starts_with("Show ")) && !may_change;
         assert!(!only_shows || resolve(&all, path).effect == Reads, "`{path}` needs `effect = Reads`");
     });
 }

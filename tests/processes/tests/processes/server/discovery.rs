@@ -57,6 +57,8 @@ fn harmless_commands_find_the_one_running_server() -> Result<()> {
         ensure!(
             !map.is_empty() && map == configured("osd getcrushmap")?.stdout && !directory.path().join("-").exists()
         );
+        ensure!(configured("osd getmap -o map")?.status.success());
+        ensure!(configured("osdmaptool map --export-crush -")?.stdout == map);
         running.stop()?;
         expect(&format!("{option} status"), 7, "is stopped; start it with `ika server`")?;
         expect("fsid", 3, "no cluster configuration")
