@@ -21,6 +21,7 @@ const WATCH_WAIT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// One record, which may be absent.
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct Record<'a> {
     cluster: &'a Cluster,

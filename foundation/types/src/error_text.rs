@@ -42,15 +42,21 @@ pub fn other_cluster(refusal: &Error, own: ClusterId) -> Option<ClusterId> {
 pub enum Feature {
     /// The reserved argument `argv` of monitor commands.
     ExactWords,
+    /// The monitor command that was sent.
+    Command,
     /// The object class `rbd`.
     RbdClass,
+    /// A variant of a message. The decoder of every release names it in the same words.
+    Variant,
 }
 
 /// Whether a daemon has refused a request, without executing it, because it predates `feature`.
 pub fn lacks(error: &Error, feature: Feature) -> bool {
     let text = match feature {
         Feature::ExactWords => "` has no argument `argv`: ",
+        Feature::Command => "unknown command `",
         Feature::RbdClass => "no object class `rbd`",
+        Feature::Variant => " has no variant ",
     };
     error.kind == ErrorKind::Invalid && error.message.contains(text)
 }
@@ -64,7 +70,9 @@ mod tests {
     fn each_refusal_of_an_older_daemon_names_one_feature() {
         let refusals = [
             (Feature::ExactWords, "`osd map` has no argument `argv`: osd map <pool> <object> [<nspace>]"),
+            (Feature::Command, "unknown command `osd crush add-host a`; did you mean `osd crush add`?"),
             (Feature::RbdClass, "there is no object class `rbd`"),
+            (Feature::Variant, "read control message: ControlMessage has no variant 15 known here"),
         ];
         for (feature, _) in refusals {
             for (refused, text) in refusals {

@@ -203,14 +203,12 @@ impl From<ControlMessage> for ControlCall {
     }
 }
 
-const UNKNOWN: &str = "the daemon does not know this control message";
-
 /// The refusal of a message that the receiver does not know. The message has had no effect.
 pub fn unknown_message() -> Error {
-    Error::coded(ErrorCode::Unsupported, format!("{UNKNOWN}; upgrade the daemon"))
+    Error::coded(ErrorCode::Unsupported, "the daemon does not know this control message; upgrade the daemon")
 }
 
-/// Whether this is the error of [`unknown_message`], with any context.
+/// Whether the error of a control message is that of [`unknown_message`]. No other refusal may use its code.
 pub fn is_unknown_message(error: &Error) -> bool {
-    error.code() == Some(ErrorCode::Unsupported) && error.message.contains(UNKNOWN)
+    error.code() == Some(ErrorCode::Unsupported)
 }

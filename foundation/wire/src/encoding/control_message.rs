@@ -1,11 +1,14 @@
 //! Tags of the typed control messages and their replies.
 
 use bytes::Bytes;
-use types::{Error, Result};
+use types::{
+    Error, Result,
+    error_text::{Feature, lacks},
+};
 
 use super::{
     control::{decode, encode},
-    field::{Listed, UNKNOWN_VARIANT, choice, record},
+    field::{Listed, choice, record},
 };
 use crate::{ConditionReport, ControlMessage, DigestScope, DigestUpdate, MessageReply, RecordRequest, unknown_message};
 
@@ -54,7 +57,7 @@ pub fn encode_control_message(message: &ControlMessage) -> Bytes {
 /// Decodes a message. A variant of a later release gives the error of [`unknown_message`].
 pub fn decode_control_message(bytes: &[u8]) -> Result<ControlMessage> {
     decode("control message", bytes)
-        .map_err(|error| if error.message.contains(UNKNOWN_VARIANT) { unknown_message() } else { error })
+        .map_err(|error| if lacks(&error, Feature::Variant) { unknown_message() } else { error })
 }
 
 /// The bytes of a message's reply.

@@ -212,9 +212,6 @@ impl<T: Element> Field for Option<T> {
     }
 }
 
-/// Part of the error for a variant of a later release.
-pub(super) const UNKNOWN_VARIANT: &str = "has no variant";
-
 /// A list whose elements are told apart by `Listed`, so that `Vec<u8>` stays bytes.
 pub(super) trait Listed: Element {}
 
@@ -411,8 +408,8 @@ macro_rules! choice {
                         ),* })?)
                     })?,)*
                     other => {
-                        let (name, lacks) = (stringify!($type), $crate::encoding::field::UNKNOWN_VARIANT);
-                        return Err(types::Error::invalid(format!("{name} {lacks} {other} known here")));
+                        let name = stringify!($type);
+                        return Err(types::Error::invalid(format!("{name} has no variant {other} known here")));
                     }
                 };
                 if input.next_key()?.is_some() {
