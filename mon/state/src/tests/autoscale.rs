@@ -153,3 +153,11 @@ fn listings_show_the_mode_in_force() {
         assert_eq!(modes, ["off", "warn", "auto", "off"]);
     }
 }
+
+#[test]
+fn a_pool_with_nopgchange_keeps_its_pgs() {
+    let mut site = Site::new(200, Release::SEVENTH);
+    site.command("osd pool set .s3.data nopgchange true");
+    site.run(100);
+    assert_eq!(site.targets(), [4, 256, 32, 8]);
+}

@@ -64,8 +64,8 @@ async fn every_front_end_keeps_a_needed_pool() -> Result<()> {
         command.args("-sS --noproxy * -b jar -c jar -H X-Requested-With:curl".split(' ')).args(options);
         output(command.arg(format!("{url}api/{path}")).current_dir(cluster.scratch()))
     };
-    let password = cluster.ika_json(&["dashboard", "password"])?["password"].take();
-    rest("login", ["--json", &json!({ "user": "admin", "password": password }).to_string()])?;
+    let password = cluster.ika_json(&["dashboard", "user", "create", "ada", "--role", "admin"])?["password"].take();
+    rest("login", ["--json", &json!({ "user": "ada", "password": password }).to_string()])?;
 
     for (front_end, reply) in [
         ("CLI", String::from_utf8(ika(REMOVAL)?.stderr)?),

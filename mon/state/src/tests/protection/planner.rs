@@ -329,3 +329,13 @@ fn check_step(fleet: &mut Fleet, step: impl FnOnce(&mut Fleet)) {
         }
     }
 }
+
+#[test]
+fn a_pool_with_nosizechange_gets_no_replica_and_delays_no_other_pool() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.run("osd pool create fixed 8");
+    fleet.run("osd pool set fixed nosizechange true");
+    fleet.add_host("b", &[1], 100 * GIB);
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+    assert_eq!(fleet.layout("fixed"), "1 1 replicated_rule");
+}
