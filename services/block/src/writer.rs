@@ -349,6 +349,9 @@ impl Writer {
     /// Runs an operation on a data object with the snapshot context. Returns false if it needs an absent object.
     pub async fn apply(&self, index: u64, operation: OpBuilder) -> Result<bool> {
         let session = self.session();
+        // A sync that returns with a snapshot of its machine's memory still counts itself as the lock's owner.
+        let is_of_a_sync = session.overrides_protection && self.state.header.write_protected;
+        let operation = if is_of_a_sync { operation.order_with_snapshots() } else { operation };
         let outcome = session.location.data_object(&self.state.data, index).operate(operation).await;
         Ok(session.check_write(if_exists(outcome))?.is_some())
     }

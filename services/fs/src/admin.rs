@@ -106,7 +106,7 @@ fn explain_control(errno: Errno, control: Control) -> Error {
 }
 
 async fn locate(cluster: &Cluster, file_system: &str, subvolume: Option<&str>) -> Result<(Arc<ClusterBackend>, u64)> {
-    let (backend, map) = ClusterBackend::open(cluster, file_system).await?;
+    let (backend, map) = ClusterBackend::open(cluster, file_system, false).await?;
     let id = match subvolume {
         Some(name) => map.subvolume(file_system, name)?.id.0,
         None => backend.root_volume(),

@@ -36,11 +36,13 @@ pub(crate) struct ClusterBackend {
     avoids_child_ids: Arc<AtomicBool>,
     /// The path that each volume had when this client first used it.
     paths: Mutex<BTreeMap<VolumeId, String>>,
+    /// Whether the client is a mirror's sync.
+    is_mirror: bool,
 }
 
 impl ClusterBackend {
     /// Returns the backend with the newest file system map.
-    pub async fn open(cluster: &Cluster, name: &str) -> Result<(Arc<Self>, FsMap)> {
+    pub async fn open(cluster: &Cluster, name: &str, is_mirror: bool) -> Result<(Arc<Self>, FsMap)> {
         let map = FsMap::of(cluster.refresh_map().await?.map())?;
         let root = map.file_system(name)?.root;
         let clock = cluster.clock().await.unwrap_or_else(|error| {
@@ -48,7 +50,8 @@ impl ClusterBackend {
             ClusterClock::local()
         });
         let (avoids_child_ids, paths) = Default::default();
-        let backend = Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids, paths };
+        let backend =
+            Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids, paths, is_mirror };
         Ok((Arc::new(backend), map))
     }
 
@@ -112,8 +115,8 @@ impl Backend for ClusterBackend {
             let pool = map.map().pools.get(&entry.data_pool).ok_or_else(|| gone(volume))?;
             // Each write is idempotent, and its grant excludes other writers of those bytes until it has returned.
             let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace()).repeating_forgotten_writes();
-            Ok(Arc::new(VolumeAttachment { volume, pool, avoids_child_ids: Arc::clone(&self.avoids_child_ids) })
-                as Arc<dyn Attachment>)
+            let (avoids_child_ids, is_mirror) = (Arc::clone(&self.avoids_child_ids), self.is_mirror);
+            Ok(Arc::new(VolumeAttachment { volume, pool, avoids_child_ids, is_mirror }) as Arc<dyn Attachment>)
         }
         .boxed()
     }
@@ -134,6 +137,7 @@ struct VolumeAttachment {
     /// The data pool, in the volume's namespace.
     pool: Pool,
     avoids_child_ids: Arc<AtomicBool>,
+    is_mirror: bool,
 }
 
 impl VolumeAttachment {
@@ -175,6 +179,8 @@ impl VolumeAttachment {
         if cluster.epoch_barrier().0 < barrier {
             cluster.set_epoch_barrier(client::Epoch(barrier)).await?;
         }
+        // A sync that returns with a snapshot of its machine's memory still uses its grants.
+        let guard = if self.is_mirror { guard.order_with_snapshots() } else { guard };
         match perform(object, guard, operation).await {
             Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(None),
             result => result.map(Some),

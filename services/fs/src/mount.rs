@@ -173,7 +173,7 @@ impl FileSystem {
     /// # Errors
     /// `NotFound` if the file system or the path does not exist; `Denied` without a capability for the path's volume.
     pub async fn mount(cluster: &Cluster, name: &str, options: MountOptions) -> client::Result<Self> {
-        let (backend, map) = ClusterBackend::open(cluster, name).await?;
+        let (backend, map) = ClusterBackend::open(cluster, name, options.session_name == crate::MIRROR_SESSION).await?;
         if options.defers_metadata && !cluster.map().daemons_support(types::Release::FOURTH) {
             return Err(Error::invalid("deferred metadata needs `require_osd_release` 4"));
         }

@@ -16,8 +16,10 @@ pub const HISTORY: &str = "ika_mirror_history";
 pub const SYNCED: &str = "ika_mirror_synced";
 /// The snapshots that the replica last took for its peers. Since release 7.
 pub const SENT: &str = "ika_mirror_sent";
-/// A sync has found that the replica has returned to an earlier state. Only the status reads it. Since release 7.
+/// A sync has found that the primary has returned to an earlier state. Only the status reads it. Since release 7.
 pub const DIVERGED: &str = "ika_mirror_diverged";
+/// The [`FailedSyncs`](crate::FailedSyncs) of a secondary. Since release 7.
+pub const FAILED_SYNCS: &str = "ika_mirror_failed_syncs";
 /// The operator lets the next sync discard the replica's changes, if this is still its newest snapshot. Since release 4.
 pub const RESYNC: &str = "ika_mirror_resync";
 /// A client has changed a replica that is not the primary. Since release 4.

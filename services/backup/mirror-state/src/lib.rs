@@ -16,6 +16,7 @@
 //!
 //! A crash leaves an operation unfinished. Repeating the operation finishes it.
 
+mod failed_syncs;
 mod history;
 pub mod key;
 mod machine;
@@ -24,6 +25,7 @@ mod sent;
 #[cfg(test)]
 mod simulation;
 
+pub use failed_syncs::FailedSyncs;
 pub use history::{SNAPSHOT_PREFIX, snapshot_time_ms};
 pub use machine::{Action, Machine, Operation, Step};
 pub use replica::{Checkpoint, Replica, Role};

@@ -210,7 +210,8 @@ impl Machine {
         history.begin(&replica.id, replica.newest(), self.random);
         let mut steps = Vec::from_iter(replica.has(key::PROGRESS).then_some(Step::RollBack));
         steps.extend([Step::SetWritable(true), Step::Set(key::HISTORY, history.encode())]);
-        steps.extend(unset_present(replica, &[key::RESYNC, key::CHANGED, key::PROMOTING]));
+        let obsolete = [key::RESYNC, key::CHANGED, key::DIVERGED, key::FAILED_SYNCS, key::PROMOTING];
+        steps.extend(unset_present(replica, &obsolete));
         Ok((locally(steps), DONE))
     }
 

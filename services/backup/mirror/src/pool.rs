@@ -201,7 +201,7 @@ impl<'a> PoolSync<'a> {
             if is_recorded || copy.replica.as_ref().is_ok_and(is_given_up) {
                 note(copy, self.move_to_trash(source, copy).await);
             } else {
-                note(copy, Err(no_record_of(copy)));
+                note(copy, self.mark_diverged(copy).await.and(Err(no_record_of(copy))));
             }
         }
 
@@ -257,6 +257,15 @@ impl<'a> PoolSync<'a> {
             is_given_up(replica) || (replica.role() == Ok(Role::Secondary) && !replica.has_received_demotion())
         };
         copy.replica.as_ref().ok().filter(is_expendable)?.get(PEER_KEY)?.strip_prefix(&site(&self.local))
+    }
+
+    /// Lets the status on the peer show that no sync updates the copy.
+    async fn mark_diverged(&self, copy: &Member) -> Result<()> {
+        if copy.replica.as_ref().is_ok_and(|replica| replica.has(key::DIVERGED)) {
+            return Ok(());
+        }
+        let image = mirror::open(&self.peer, &copy.spec.image).await;
+        with_image(image, async |image| image.metadata_set(key::DIVERGED, "").await).await
     }
 
     /// Whether the image was synced with an image of the peer's pool. The peer may have been the primary since.

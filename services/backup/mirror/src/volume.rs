@@ -9,11 +9,13 @@ mod copy;
 mod entries;
 mod record;
 mod session;
+#[cfg(test)]
+mod tests;
 mod tree;
 
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{ClientId, Cluster, Error, ErrorCode, ErrorKind, Result};
 use jobs::Meter;
-use mirror_state::{Action, Checkpoint, Machine, Operation, Role, Step, key};
+use mirror_state::{Action, Checkpoint, FailedSyncs, Machine, Operation, Role, Step, key};
 use platform::random_number;
 pub(crate) use record::Record;
 use session::Volume;
@@ -41,14 +43,30 @@ pub(crate) async fn sync(
                 pair(source, target).await?;
             }
             rejoin_if_unwritten(source, target).await?;
-            Machine::check(operation, &source.replica().await?, Some(&target.replica().await?))?;
+            let checked = Machine::check(operation, &source.replica().await?, Some(&target.replica().await?));
+            if checked.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::Diverged)) {
+                // The status on the peer has no job to ask.
+                target.record.set(key::DIVERGED, "").await?;
+            }
+            checked?;
             source.lock(false).await?;
             target.lock(false).await?;
-            run(operation, source, Some(target), meter).await.map(|()| true)
+            let synced = run(operation, source, Some(target), meter).await;
+            let recorded = if synced.is_err() { record_failure(&target.record).await } else { Ok(()) };
+            synced.and(recorded).map(|()| true)
         })
         .await
     })
     .await
+}
+
+/// Lets a promotion fence this client, if it leaves an unfinished copy.
+async fn record_failure(target: &Record) -> Result<()> {
+    let replica = target.replica().await?;
+    if replica.is_writable || !replica.has(key::PROGRESS) {
+        return Ok(());
+    }
+    target.set(key::FAILED_SYNCS, &FailedSyncs::of(&replica).with(target.cluster().client_id().0)).await
 }
 
 /// Requests the resync of a former primary that has no change which the new primary lacks.
@@ -108,6 +126,10 @@ pub(crate) async fn change_role(record: Record, operation: Operation) -> Result<
             return Ok(());
         }
         volume.lock(true).await?;
+        let (replica, cluster) = (volume.record.replica().await?, volume.record.cluster());
+        for client in FailedSyncs::of(&replica).other_than(cluster.client_id().0) {
+            cluster.blocklist(ClientId(client)).await?;
+        }
         run(operation, volume, None, &Meter::new(None)).await
     })
     .await

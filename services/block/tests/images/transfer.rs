@@ -8,11 +8,11 @@ use block_transfer::{
     mirror::{self, Divergence},
 };
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{FutureExt, TryStreamExt};
 use tokio::sync::Notify;
 use types::{Seed, SeededRandom};
 
-use crate::rig::{OBJECT, QUIET, Rig, content, filled};
+use crate::rig::{OBJECT, QUIET, Rig, assert_code, content, filled};
 
 fn since(snapshot: Option<&str>) -> DiffOptions {
     DiffOptions { from_snapshot: snapshot.map(Into::into), ..DiffOptions::default() }
@@ -94,6 +94,42 @@ async fn interrupt_sync(from: &Image, to: &Image, divergence: Divergence) {
         synced = mirror::sync(from, to, divergence, &progress) => drop(synced.unwrap()),
     }
     to.flush().await.unwrap();
+}
+
+/// A sync that returns with its memory has the snapshot context of an earlier time, and no fence stops it.
+#[tokio::test]
+async fn a_sync_that_returns_with_its_memory_does_not_overwrite_a_promoted_peer() {
+    let rig = Rig::start().await;
+    let (east, stale) = pair(&rig).await;
+    east.write(0, filled(2, 4 * OBJECT)).await.unwrap();
+    let (begun, resume) = (Notify::new(), tokio::sync::Semaphore::new(0));
+    let throttle = |_| {
+        begun.notify_one();
+        resume.acquire().map(drop).boxed()
+    };
+    let meanwhile = async {
+        begun.notified().await;
+        // The writes of the promoted peer, which knows the snapshot with which the sync had ended.
+        let pool = rig.images.pool();
+        let snapshot = pool.self_managed_snapshots().create().await.unwrap();
+        let later = pool.with_snapshot_context(&client::SnapshotContext::new(snapshot, [snapshot]).unwrap());
+        for index in 0..4 {
+            let object = later.object(format!("rbd_data.{}.{index:016x}", stale.id()));
+            object.write_full(filled(3, OBJECT)).await.unwrap();
+        }
+        resume.add_permits(1);
+    };
+    let returned = mirror::sync_throttled(&east, &stale, Divergence::Refuse, QUIET, &throttle);
+    assert_code(futures::join!(returned, meanwhile).0, client::ErrorCode::CompareFailed);
+    stale.flush().await.unwrap();
+    assert_eq!(content(&stale).await, filled(3, 4 * OBJECT));
+
+    // That sync has failed and released the lock, so the promotion fences it.
+    let west = mirror::open(&rig.images, "west").await.unwrap();
+    west.snapshot_create_any("newer context", None).await.unwrap();
+    mirror::promote(&west, true).await.unwrap();
+    assert!(rig.cluster.refresh_map().await.unwrap().is_blocklisted(stale.client_id()));
+    assert_eq!(west.metadata_get("ika_mirror_failed_syncs").await.unwrap(), None);
 }
 
 /// The name, protection and content of each of the user's snapshots, and of the image.

@@ -166,6 +166,8 @@ fn a_reverted_pool_leaves_the_later_images_and_attributes_and_can_get_them_back(
             }
         }
         assert_eq!(crate::status(&east.cluster, &["image:vms/disk".parse()?]).await?[0].state, "diverged");
+        let rows = crate::status(&west.cluster, &[]).await?;
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.state)), ["diverged"; 4], "{rows:?}");
         let owner = with_image(mirror::open(&west.images, "disk").await, async |it| it.metadata_get("owner").await);
         assert_eq!((owner.await?.as_deref(), west.images.list().await?.len()), (Some("ada"), 3));
 
@@ -181,6 +183,7 @@ fn a_reverted_pool_leaves_the_later_images_and_attributes_and_can_get_them_back(
         assert!(west.sync(&east).await?.is_empty());
         assert_eq!(east.read().await?, [2; 2]);
         assert!(crate::status(&east.cluster, &[]).await?.iter().all(|row| row.state == "synced"));
+        assert!(crate::status(&west.cluster, &[]).await?.iter().all(|row| row.state != "diverged"));
         Ok(())
     });
 }

@@ -20,6 +20,7 @@ const HOLDER_KEY: &str = "holder";
 const KEYS_MAX: u32 = 64;
 
 /// A volume as the file system map describes it, and its mirror keys.
+#[derive(Clone)]
 pub(crate) struct Record {
     pub entry: Volume,
     object: Object,

@@ -1,8 +1,12 @@
 //! An open volume: its sessions with the MDS, its lock, and its mirror snapshots.
 
 use std::{
-    cell::{Cell, RefCell},
+    cell::RefCell,
     rc::Rc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -25,7 +29,7 @@ pub(super) struct Volume {
     pub mount: FileSystem,
     /// The volume's namespace in its data pool.
     pub objects: Pool,
-    is_locked: Cell<bool>,
+    is_locked: Arc<AtomicBool>,
     /// The snapshot that was scanned last, by its number.
     scanned: RefCell<Option<(u64, Rc<Tree>)>>,
 }
@@ -37,19 +41,24 @@ impl Volume {
         let admin = VolumeAdmin::open_for_mirror(&cluster, &entry.file_system, entry.subvolume.as_deref()).await?;
         let mut options = MountOptions::default();
         (options.path, options.session_name) = (entry.path(), MIRROR_SESSION.to_owned());
-        // The MDS does not read the blocklist, so a fenced holder must not open a new session.
+        // The MDS does not read the blocklist, so a fenced holder must not open a new session. Nor may one that has
+        // released the lock, and has then returned with a snapshot of its machine's memory.
+        let is_locked = Arc::new(AtomicBool::new(false));
+        let shared = (record.clone(), Arc::clone(&is_locked));
         options.admission = Some(Admission::new(move |client| {
-            let cluster = cluster.clone();
+            let (record, is_locked) = shared.clone();
             async move {
-                let is_fenced = cluster.refresh_map().await?.is_blocklisted(ClientId(client));
+                let cluster = record.cluster();
+                let is_fenced = cluster.refresh_map().await?.is_blocklisted(ClientId(client))
+                    || (is_locked.load(Relaxed) && record.holder().await? != Some(cluster.client_id()));
                 if is_fenced { Err(Error::denied("another client has taken the mirror over")) } else { Ok(()) }
             }
         }));
         let mount = FileSystem::mount(record.cluster(), &entry.file_system, options).await?;
-        let volume = Self { record, admin, mount, objects, is_locked: Cell::new(false), scanned: RefCell::default() };
+        let volume = Self { record, admin, mount, objects, is_locked, scanned: RefCell::default() };
         let outcome = Box::pin(work(&volume)).await;
         let mut closed = volume.mount.unmount().await.map_err(Error::from);
-        if closed.is_ok() && volume.is_locked.get() {
+        if closed.is_ok() && volume.is_locked.load(Relaxed) {
             closed = volume.record.release().await;
         }
         volume.admin.close().await;
@@ -81,7 +90,7 @@ impl Volume {
             }
             match self.record.replace_holder(holder).await {
                 Err(error) if error.kind == ErrorKind::Exists => {}
-                outcome => return outcome.map(|()| self.is_locked.set(true)),
+                outcome => return outcome.map(|()| self.is_locked.store(true, Relaxed)),
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The role of a mirrored image: status, promotion and demotion.
 
 use block::{Image, SnapshotInfo};
-use client::{Error, Result};
-use mirror_state::{Action, Machine, Operation, key};
+use client::{ClientId, Error, Result};
+use mirror_state::{Action, FailedSyncs, Machine, Operation, key};
 use platform::random_number;
 
 use super::state;
@@ -70,7 +70,14 @@ async fn run_locked(image: &Image, operation: Operation) -> Result<()> {
         return run(image, operation).await;
     }
     image.lock_acquire().await?;
-    let outcome = run(image, operation).await;
+    let outcome = async {
+        let replica = state::replica(image).await?;
+        for client in FailedSyncs::of(&replica).other_than(image.client_id().0) {
+            image.cluster().blocklist(ClientId(client)).await?;
+        }
+        run(image, operation).await
+    };
+    let outcome = outcome.await;
     outcome.and(image.lock_release().await)
 }
 

@@ -3,7 +3,7 @@
 use block::{CreateOptions, DiffOptions, Image, Images};
 use client::{ErrorCode, Result};
 use futures::{FutureExt, future::BoxFuture};
-use mirror_state::{Action, Machine, Operation, Step, key};
+use mirror_state::{Action, FailedSyncs, Machine, Operation, Step, key};
 use platform::random_number;
 
 use super::{copier::Copier, enable, state, user_snapshots};
@@ -87,16 +87,28 @@ pub async fn sync_throttled<'a>(
     // Before the lock is taken, so that a wrong target's users are not disturbed.
     let (source, target) = (state::replica(primary).await?, state::replica(secondary).await?);
     if let Err(error) = Machine::check(operation, &source, Some(&target)) {
-        // The status has no job to ask if a command sends the image.
-        if error.code() == Some(ErrorCode::Diverged) && !source.has(key::DIVERGED) {
-            primary.metadata_set(key::DIVERGED, "").await.map_err(|failure| failure.context(&error))?;
+        // The status has no job to ask on the peer, or if a command sends the image.
+        for (image, replica) in [(primary, source), (secondary, target)] {
+            if error.code() == Some(ErrorCode::Diverged) && !replica.has(key::DIVERGED) {
+                image.metadata_set(key::DIVERGED, "").await.map_err(|failure| failure.context(&error))?;
+            }
         }
         return Err(error);
     }
     secondary.lock_acquire().await?;
     let synced = sync_locked(primary, secondary, operation, Copier::new(primary, secondary, progress, throttle)).await;
-    let released = secondary.lock_release().await;
+    let recorded = if synced.is_err() { record_failure(secondary).await } else { Ok(()) };
+    let released = recorded.and(secondary.lock_release().await);
     synced.and_then(|synced| released.map(|()| synced))
+}
+
+/// Lets a promotion fence this client, if it leaves an unfinished copy.
+async fn record_failure(secondary: &Image) -> Result<()> {
+    let replica = state::replica(secondary).await?;
+    if replica.is_writable || !replica.has(key::PROGRESS) {
+        return Ok(());
+    }
+    secondary.metadata_set(key::FAILED_SYNCS, &FailedSyncs::of(&replica).with(secondary.client_id().0)).await
 }
 
 /// Requests the resync of a former primary that has no write which the new primary lacks.
