@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::{
-    Comparison, Error, ErrorKind, Object, OpBuilder, OpSuccess, Pool, Result, SubOpResult,
+    Comparison, Error, ErrorCode, ErrorKind, Object, OpBuilder, OpSuccess, Pool, Result, SubOpResult,
     classes::s3_index::{
         CHANGE, CLASS, CONVERT, Change, Content, Conversion, FROZEN, GARBAGE_PREFIX, Garbage, Outcome, PAGE_ITEMS_MAX,
         SHARD_KEY, Shard, Tag, UPLOAD_PREFIX, Upload, decode, encode, entry_key, part_number, part_prefix, upload_key,
     },
 };
 use futures::future::try_join_all;
+use types::Release;
 
 use crate::{cors::Rule, indexes::unless_missing};
 
@@ -24,6 +25,8 @@ pub(crate) const SHARDS_DEFAULT: u32 = 11;
 
 /// The omap key of a bucket's CORS rules, in its first shard. The index class does not use keys that begin with `c`.
 const CORS_KEY: &[u8] = b"cors";
+/// Begins the omap key that shows that a change has run. It exists until the gateway has the result.
+const RETRY_PREFIX: &[u8] = b"cr";
 /// The omap key under which the class stores the newest conversion attempt and whether it is running.
 const ATTEMPT_KEY: &[u8] = b"t";
 
@@ -79,7 +82,21 @@ impl Shards {
 
     /// Changes the shard of `key`. With `expected`, the key's stored entry must equal it, or be absent if it is empty.
     pub async fn change(&self, key: &[u8], expected: Option<Bytes>, change: Change) -> Result<Seen<Outcome>> {
-        self.change_shard(self.shard_of(key), expected.map(|entry| (entry_key(key), entry)), change).await
+        let (shard, expected) = (self.shard_of(key), expected.map(|entry| (entry_key(key), entry)));
+        if self.pool.cluster().map().daemons_support(Release::SEVENTH) {
+            return self.change_shard(shard, expected, change).await;
+        }
+        // Below the gate, an OSD runs a retry again once it has dropped the result (decision 0700).
+        let token = [RETRY_PREFIX, &platform::random_bytes::<16>()?].concat();
+        let outcome = self.submit(shard, Some(token.clone()), expected, change).await;
+        // A request that has timed out may still run.
+        if outcome.as_ref().err().is_none_or(client::is_outcome_unknown) {
+            let removal = OpBuilder::new().assert_exists().omap_remove([token]).use_reserve().full_try();
+            if let Err(error) = unless_missing(self.shard(shard).operate(removal).await.map_err(Error::from)) {
+                tracing::warn!(%error, "cannot remove a retry token; it stays until the bucket is converted");
+            }
+        }
+        outcome
     }
 
     /// Changes a shard. On a full cluster, changes that belong to a deletion succeed and the others fail with `Full`.
@@ -89,10 +106,27 @@ impl Shards {
         expected: Option<(Vec<u8>, Bytes)>,
         change: Change,
     ) -> Result<Seen<Outcome>> {
-        let has_condition = expected.is_some();
+        self.submit(shard, None, expected, change).await
+    }
+
+    /// A change with a `token` that has run before ends with an unknown outcome, as it would above gate 7.
+    async fn submit(
+        &self,
+        shard: u32,
+        token: Option<Vec<u8>>,
+        expected: Option<(Vec<u8>, Bytes)>,
+        change: Change,
+    ) -> Result<Seen<Outcome>> {
+        let (has_token, has_condition) = (token.is_some(), expected.is_some());
         let mut operation = OpBuilder::new().full_try();
+        if let Some(token) = &token {
+            operation = operation.compare_omap(token.clone(), Comparison::Equal, Bytes::new());
+        }
         if let Some((key, value)) = expected {
             operation = operation.compare_omap(key, Comparison::Equal, value);
+        }
+        if let Some(token) = token {
+            operation = operation.omap_set(BTreeMap::from([(token, Bytes::from_static(&[1]))]));
         }
         if matches!(change, Change::Delete { .. } | Change::Abort { .. } | Change::Close(_) | Change::Open(_)) {
             operation = operation.use_reserve();
@@ -105,7 +139,10 @@ impl Shards {
                 }
             },
             Err(failure) if failure.error.kind == ErrorKind::NotFound => Ok(Seen::Gone),
-            Err(failure) if has_condition && failure.step == Some(0) => Ok(Seen::Open(Outcome::Changed)),
+            Err(failure) if has_token && failure.step == Some(0) && failure.error.kind == ErrorKind::Exists => Err(
+                Error::coded(ErrorCode::OutcomeUnknown, "the change of the bucket's index has run before an outage"),
+            ),
+            Err(failure) if has_condition && failure.step == Some(has_token.into()) => Ok(Seen::Open(Outcome::Changed)),
             Err(failure) => Err(failure.into()),
         }
     }

@@ -8,6 +8,7 @@ use std::{collections::BTreeSet, sync::Mutex};
 use s3_store::{
     buckets::{VERSIONING, Versioning},
     inline::InlineOptions,
+    timers::within,
 };
 use telemetry::clock::boot_clock_now;
 use tests_kit::{RegisterHistory, count, for_each_seed};
@@ -19,6 +20,7 @@ use crate::{Repairs, check_bucket};
 
 const CLIENTS_OF_GATEWAY: u64 = 8;
 const KEYS: u64 = 12;
+const COLLECTION_TIME_MAX: Duration = Duration::from_millis(300);
 
 /// What all clients share. Each write stores a text that no other write stores.
 struct World {
@@ -218,7 +220,8 @@ async fn inject_fault(rig: &Rig, world: &Arc<World>, gateways: &mut [Gateway; 2]
     }
     wait(random, 60).await;
     if random.chance(1, 2) {
-        collect(&gateways[other].storage).await;
+        // The clients can make garbage in shards faster than a collection removes it.
+        within(COLLECTION_TIME_MAX, Box::pin(collect(&gateways[other].storage))).await;
     }
     match random.below(40) {
         0 => {
@@ -265,6 +268,8 @@ async fn check_the_end(rig: &Rig, world: &World) {
     let (mut texts, mut blobs, mut page) = (BTreeSet::new(), 0, store.versions_after(None).await.unwrap());
     while !page.is_empty() {
         for (key, version) in &page {
+            // The listing of shards does not name the data.
+            let version = &store.version(key, Some(version.id)).await.unwrap().unwrap();
             let text = text_of(&store, key, version).await;
             let text = text.unwrap_or_else(|| panic!("{key} is listed as {}, without data", version.etag));
             assert!(texts.insert(text), "a write of {key} has taken effect twice");
@@ -277,7 +282,9 @@ async fn check_the_end(rig: &Rig, world: &World) {
         page = store.versions_after(page.last()).await.unwrap();
     }
     assert_eq!(object_count(&storage.pools.data).await, blobs, "unreferenced data is left");
-    assert_eq!(check_bucket(&store, &Silent, Repairs::default()).await.unwrap().counter_excess, Some([0, 0]));
+    if store.bucket.index_name().is_some() {
+        assert_eq!(check_bucket(&store, &Silent, Repairs::default()).await.unwrap().counter_excess, Some([0, 0]));
+    }
     let keys: Vec<String> = world.history().registers().cloned().collect();
     for key in keys {
         get(world, &store, 0, &key).await;
@@ -286,16 +293,16 @@ async fn check_the_end(rig: &Rig, world: &World) {
 }
 
 /// Returns the number of writes that ended with an unknown outcome.
-async fn run(seed: Seed, gate: Release) -> usize {
+async fn run(seed: Seed, gate: Release, is_sharded: bool) -> usize {
     let mut random = SeededRandom::new(seed);
     let settings = testing::Settings { osds: 2, pg_num: 1, ..Default::default() };
     let results_max = usize::try_from(seed.0 % 3).unwrap();
     let rig = Rig(testing::Cluster::start_forgetful_at_gate(settings, results_max, gate).await.unwrap());
     let storage = rig.gateway("a").await;
-    assert!(storage.partition().await.unwrap());
+    assert!(is_sharded || storage.partition().await.unwrap());
     let inline = InlineOptions { object_bytes: 30, ..InlineOptions::default() };
     storage.inlining.options.change(|options| Ok(std::mem::replace(options, inline))).await.unwrap();
-    let (bucket, is_versioned) = (create(&storage, "bucket", false).await, random.chance(1, 2));
+    let (bucket, is_versioned) = (create(&storage, "bucket", is_sharded).await, random.chance(1, 2) && !is_sharded);
     if is_versioned {
         storage.set_setting(&bucket, VERSIONING, Some(encode(&Versioning::Enabled)), &Silent).await.unwrap();
     }
@@ -320,22 +327,27 @@ async fn run(seed: Seed, gate: Release) -> usize {
     unknown
 }
 
-fn run_seeds(gate: Release) -> usize {
+fn run_seeds(gate: Release, is_sharded: bool) -> usize {
     let mut unknown_outcomes = 0;
     for_each_seed(0..count(2, 100), |seed| {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-        unknown_outcomes += runtime.block_on(run(seed, gate));
+        unknown_outcomes += runtime.block_on(run(seed, gate, is_sharded));
     });
     unknown_outcomes
 }
 
 #[test]
 fn keys_stay_linearizable_and_readable_when_results_are_forgotten() {
-    assert!(run_seeds(Release::CURRENT) > 0, "no PG has forgotten a result");
+    assert!(run_seeds(Release::CURRENT, false) > 0, "no PG has forgotten a result");
 }
 
 /// The OSDs then behave as those of release 6, and run such a retry again.
 #[test]
 fn keys_stay_linearizable_and_readable_below_gate_7() {
-    assert_eq!(run_seeds(Release::SIXTH), 0);
+    assert_eq!(run_seeds(Release::SIXTH, false), 0);
+}
+
+#[test]
+fn keys_in_shards_stay_linearizable_and_readable_below_gate_7() {
+    assert!(run_seeds(Release::SIXTH, true) > 0, "no PG has run a retry again");
 }
