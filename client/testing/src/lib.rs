@@ -26,5 +26,6 @@
 mod cluster;
 mod daemon;
 mod loss;
+mod outage;
 
 pub use cluster::{Cluster, MachineSnapshot, Settings, run};

@@ -77,7 +77,8 @@ impl Location {
         data_pool.object(format!("rbd_data.{}.{index:016x}", self.image.id))
     }
 
-    /// Every write of a data object is idempotent, and no other client changes those bytes until it has returned.
+    /// Every write of a data object is idempotent, and no other client changes those bytes until it has returned. On a
+    /// shared image, the writers must ensure that themselves (decision 0790).
     pub async fn data_pool(&self, header: &Header) -> Result<Pool> {
         let pool = match header.data_pool {
             Some(id) => pool_by_id(self.cluster(), id).await?.namespace(&self.image.namespace),

@@ -1,58 +1,48 @@
 //! Requests whose results the PGs forget during an outage, and a cluster that returns to an earlier state.
 
-use std::{cell::Cell, time::Duration};
+use std::time::Duration;
 
 use block::{Image, OpenOptions};
 use client::{Cluster, OpBuilder, Result};
-use futures::future::{join, join_all};
+use futures::future::join;
 use types::Release;
 
-use crate::rig::{OBJECT, QUIET, Rig, assert_same, content, extents, filled, options, small_objects};
+use crate::rig::{OBJECT, QUIET, Rig, assert_same, content, extents, filled, options, share, small_objects};
 
 async fn forgetful() -> Rig {
     let settings = testing::Settings { osds: 1, pg_num: 1, ..Default::default() };
     Rig::on(testing::Cluster::start_forgetful(settings, 4).await.unwrap()).await
 }
 
-/// Makes the PG forget the results of all writes that `client` has sent.
-async fn outage(rig: &Rig, client: &Cluster) {
-    client.set_cut_off(true);
-    // A request that keeps waiting makes the PG drop the results of all clients.
-    let (sender, other) = (client.pool("rbd").await.unwrap(), rig.memory.connect().await.unwrap());
-    let other = other.pool("rbd").await.unwrap().namespace("outage");
-    let name = format!("{:x}", platform::random_number().unwrap());
-    let own = sender.namespace("outage").object(&name);
-    let writes = join_all((0..20).map(|_| own.append("x")));
-    let reconnect = async {
-        while other.object(&name).stat().await.map(|stat| stat.size).ok() != Some(20) {}
-        for _ in 0..8 {
-            other.object("other").write_full("trims the log").await.unwrap();
-        }
-        client.set_cut_off(false);
-    };
-    let (outcomes, ()) = join(writes, reconnect).await;
-    let is_unknown = outcomes[0].as_ref().is_err_and(client::is_outcome_unknown);
-    assert!(is_unknown || own.stat().await.unwrap().size > 20, "{outcomes:?}");
-}
-
 /// Runs `work` with an outage after its first `requests`. Returns false if the work has ended before the outage.
 async fn with_outage(rig: &Rig, client: &Cluster, requests: u64, work: impl Future<Output = Result<()>>) -> bool {
-    let (first, has_ended) = (client.operation_count(), Cell::new(false));
-    let work = async {
-        work.await.unwrap_or_else(|error| panic!("outage after {requests} requests: {error}"));
-        has_ended.set(true);
-    };
-    let interrupt = async {
-        while client.operation_count() < first + requests {
-            if has_ended.get() {
-                return false;
-            }
-            tokio::task::yield_now().await;
+    rig.memory.with_outage(&client.pool("rbd").await.unwrap(), requests, work).await.unwrap()
+}
+
+#[tokio::test]
+async fn a_repeated_write_to_a_shared_disk_changes_only_its_own_bytes_and_ends_with_a_fence() {
+    let rig = forgetful().await;
+    let other = rig.filled("disk", 1, 1).await;
+    share(&other).await;
+    for is_fenced in [false, true] {
+        let cluster = rig.memory.connect().await.unwrap();
+        let image = Image::open(&cluster, &"rbd/disk".parse().unwrap(), &options()).await.unwrap();
+        for writer in [&image, &other] {
+            writer.write(0, filled(1, OBJECT)).await.unwrap();
         }
-        outage(rig, client).await;
-        true
-    };
-    join(work, interrupt).await.1
+        let (pool, start) = (image.cluster().pool("rbd").await.unwrap(), if is_fenced { 0 } else { 512 });
+        let meanwhile = async {
+            while other.read(0, 512).await.unwrap() != filled(2, 512) {}
+            if is_fenced {
+                rig.cluster.blocklist(image.client_id()).await.unwrap();
+            }
+            other.write(start, filled(3, OBJECT - start)).await.unwrap();
+        };
+        let (outage, written) = join(rig.memory.outage(&pool, meanwhile), image.write(0, filled(2, 512))).await;
+        assert_eq!([outage.is_err(), written.is_err()], [is_fenced; 2], "{outage:?} {written:?}");
+        let expected = [filled(2, start), filled(3, OBJECT - start)].concat();
+        assert_same(&content(&other).await, &expected, &format!("fenced: {is_fenced}"));
+    }
 }
 
 #[tokio::test]
