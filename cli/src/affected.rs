@@ -132,7 +132,8 @@ pub(crate) async fn execute(
     let (timeout, gaps) = (timeout.unwrap_or(TIMEOUT_DEFAULT), Gaps::default());
     let cluster = cluster.with_timeouts(Some(timeout), Some(timeout));
     if arguments.forget_lost {
-        return causes::forget_lost(&cluster, arguments.yes_i_really_mean_it).await.map(|()| ExitCode::SUCCESS);
+        let accepted = causes::forget_lost(&cluster, arguments.yes_i_really_mean_it).await?;
+        return console.show(String::new, || accepted).map(|()| ExitCode::SUCCESS);
     }
     let causes = Causes::find(&cluster, arguments, &gaps).await?;
     let search = Search { cluster, causes, timeout, gaps };

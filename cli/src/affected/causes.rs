@@ -1,6 +1,9 @@
 //! The damaged, unfound and lost objects and the inactive and recreated PGs.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use client::{Cluster, CommandArguments, Error, Result, records::LOST_OBJECTS};
 use futures::{StreamExt, stream};
@@ -218,7 +221,8 @@ pub(crate) async fn record_lost(cluster: &Cluster, pg: PgId, names: &[Name]) -> 
     Ok(())
 }
 
-pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<()> {
+/// Returns what was accepted, for the JSON output.
+pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result<Value> {
     let causes = Causes::of_recreated_pgs(cluster.refresh_map().await?);
     let keys = cluster.record_names(LOST_OBJECTS).await?;
     let partial = lost_omaps::acceptable(cluster, &causes.map).await?;
@@ -229,6 +233,9 @@ pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result
             partial.len()
         )));
     }
+    let recorded = keys.iter().filter_map(|key| Some(key.split_once('/')?.0.to_owned()));
+    let pgs: BTreeSet<String> = causes.recreated.iter().map(ToString::to_string).chain(recorded).collect();
+    let accepted = json!({ "accepted_pgs": pgs, "objects_with_lost_omap": partial.len() });
     for object in partial {
         object.accept_lost_omap().await?;
     }
@@ -244,5 +251,5 @@ pub(super) async fn forget_lost(cluster: &Cluster, is_confirmed: bool) -> Result
     for key in keys {
         cluster.record(LOST_OBJECTS.of(key)).remove().await?;
     }
-    Ok(())
+    Ok(accepted)
 }

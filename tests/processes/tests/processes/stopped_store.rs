@@ -159,7 +159,8 @@ async fn damaged_metadata_heals_from_its_parity_and_is_otherwise_reported_and_sa
     let remaining = pool.object("index").remaining_omap().await?;
     ensure!(!remaining.is_empty() && !remaining.contains_key(&[30][..]));
     ensure!(remaining.iter().all(|(key, value)| *value == values[usize::from(key[0])]));
-    let accepted = cluster.ika(&["affected", "--forget-lost", "--yes-i-really-mean-it"])?;
-    ensure!(accepted.status.success() && is_index_readable()?, "{accepted:?}");
+    let accepted = expect(&cluster, 0, &["affected", "--forget-lost", "--yes-i-really-mean-it"])?;
+    ensure!(accepted["objects_with_lost_omap"] == 1 && accepted["accepted_pgs"][0].is_string(), "{accepted}");
+    ensure!(is_index_readable()?);
     wait_for_json(&cluster, &["health"], |health| !is_lost(health)).await
 }
