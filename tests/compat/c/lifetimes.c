@@ -243,6 +243,16 @@ static void closing(void) {
         OK(sem_trywait(&called));
     }
 
+    /* A thread that blocks another handle's callback can close an image with a queued callback, if it does not wait. */
+    block_callbacks();
+    image = open_image();
+    OK(rbd_aio_write(image, 0, 1, "x", image_call(use_image, image)));
+    OK(rbd_aio_close(image, call = image_call(NULL, NULL)));
+    sem_post(&proceed);
+    OK(rbd_aio_wait_for_complete(call));
+    rbd_aio_release(call);
+    OK(sem_trywait(&called));
+
     /* A callback closes its image while the next one is queued. */
     block_callbacks();
     image = open_image();
