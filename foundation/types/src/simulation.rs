@@ -147,7 +147,7 @@ bugs! {
     MapGapBlocksPeering: "osd/pg/src/peering/map_gap.rs", "A PG whose past intervals are unknown stays down although all OSDs have replied.";
     CommitFloorIgnored: "osd/pg/src/peering/rollback.rs", "The log of a rolled-back disk overrules acknowledged writes.";
     LoneActivationNotDeferred: "osd/pg/src/peering/rollback.rs", "A restarted replica makes its log final before a client needs it.";
-    SlowLinkCountsAsSilence: "osd/state/src/osd/slow_links.rs", "A peer whose heartbeats wait behind its data is reported.";
+    SlowLinkCountsAsSilence: "osd/state/src/osd/liveness.rs", "A peer whose heartbeats wait behind its data is reported.";
     StaleReplicaRead: "client/ops/src/direct.rs", "A read accepts any version that the nearest replica has.";
     RepeatedInTransit: "client/ops/src/table/slow_links.rs", "A client repeats a request that is still on a slow link.";
     WriteResentInTransit: "osd/pg/src/patience.rs", "A primary resends a write that is still on a slow link.";

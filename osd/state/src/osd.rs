@@ -4,7 +4,6 @@ mod admission;
 mod liveness;
 mod maps;
 mod pgs;
-mod slow_links;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},

@@ -2,9 +2,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use osd_pg::{Pg, SessionId};
-use types::{BootNonce, OsdId, Time, simulation::SituationBug};
-use wire::{CommandId, CommandRequest, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong};
+use osd_pg::{OpenOp, Pg, SessionId};
+use types::{BootNonce, OsdId, ShardedPgId, Time, simulation::SituationBug};
+use wire::{
+    CommandId, CommandRequest, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong, SubOp,
+};
 
 use crate::{
     Action, Osd,
@@ -12,7 +14,32 @@ use crate::{
     device_time::SHARE_FULL,
 };
 
+/// A shorter round trip hardly changes the throttle, and is not worth a look at the acting set for each operation.
+const DISTANCE_MIN: Duration = Duration::from_millis(2);
+
 impl Osd {
+    /// Bytes to or from this peer last moved over a slow link at `moved`. Call this before each
+    /// [`Event::Tick`](crate::Event::Tick), or at least twice a second.
+    #[doc(hidden)]
+    pub fn note_slow_link(&mut self, osd: OsdId, moved: Time) {
+        if !SituationBug::SlowLinkCountsAsSilence.is_planted() {
+            self.heartbeats.excuse_until(osd, moved);
+        }
+        self.pgs.note_slow_link(osd, moved);
+        self.copies.note_slow_link(osd, moved);
+    }
+
+    /// How long an operation has taken beyond its round trip to the other OSDs, which no throttle can shorten.
+    pub(super) fn latency_beyond_distance(&self, now: Time, id: ShardedPgId, open: &OpenOp) -> Duration {
+        let took = now.since(open.since);
+        let has_round_trip = || id.shard.position().is_some() || open.op.ops.iter().any(SubOp::is_write);
+        if took < DISTANCE_MIN || !has_round_trip() {
+            return took;
+        }
+        let peers = self.pgs.get(id).into_iter().flat_map(Pg::other_osds);
+        took.saturating_sub(peers.map(|osd| self.heartbeats.distance(osd)).max().unwrap_or_default())
+    }
+
     /// How long the device has been busy without finishing anything. The thread that answers pings is the worker
     /// itself, so a stuck worker needs no figure: it does not answer.
     ///
