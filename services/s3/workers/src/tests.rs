@@ -198,7 +198,12 @@ async fn requests_cost_the_same_in_few_and_many_leaves() {
 async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts() {
     let rig = Rig::start().await;
     let (storage, other) = (rig.gateway("a").await, rig.gateway("b").await);
-    let bucket = create(&storage, "bucket", false).await;
+    // The leaf is large, because a split would add calls of its own.
+    assert!(storage.upgrade().await.unwrap());
+    let id = storage.unique_id().await.unwrap();
+    let new = NewBucket { name: "bucket", id, owner: "ada", region: None, settings: Vec::new() };
+    storage.buckets.create(new, &storage.indexes, 100, &Silent).await.unwrap();
+    let bucket = storage.buckets.look("bucket").await.unwrap().unwrap();
     let stores = [storage.store(&bucket).await.unwrap(), other.store(&bucket).await.unwrap()];
     let id = upload(&stores[0], "key", 0).await.id;
     let (mut calls, mut costs) = (call_counter(&storage), Vec::new());
