@@ -18,6 +18,8 @@ mod salvage;
 mod snapshot_indexes;
 mod snapshot_records;
 mod storage;
+#[cfg(test)]
+mod tests;
 mod volume;
 
 pub use daemon::{MdsSettings, run};

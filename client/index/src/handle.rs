@@ -72,10 +72,12 @@ impl<T: Transport> Index<T> {
         settings.check()?;
         let objects = Objects::new(transport, name, instance)?;
         let exists = || Error::exists(format!("index `{name}` already exists"));
-        if objects.write_leaf(FIRST_LEAF, &LeafWrite::Create { settings, source: None }).await? != Some(Reply::Done) {
+        // Either write can be refused for the effect of its own first attempt, if the OSD has dropped that result.
+        if objects.write_leaf(FIRST_LEAF, &LeafWrite::Create { settings, source: None }).await? != Some(Reply::Done)
+            && unless_missing(objects.read_root(&RootRead::Stat).await)?.is_some()
+        {
             return Err(exists());
         }
-        // A retry is refused for the effect of its own first attempt, if the OSD has dropped that result.
         let is_own = |root| matches!(root, Reply::Root(root) if root.instance == instance);
         if objects.write_root(RootWrite::Create(settings)).await? != Reply::Done
             && !unless_missing(objects.read_root(&RootRead::Stat).await)?.is_some_and(is_own)

@@ -145,3 +145,29 @@ fn visible<T>(result: Result<T>) -> Result<Option<T>> {
         other => other.map(Some),
     }
 }
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_server_that_stayed_up_serves_a_cluster_that_has_returned_to_an_earlier_state() {
+    let mut memory =
+        testing::Cluster::start(testing::Settings { osds: 1, pg_num: 1, ..Default::default() }).await.unwrap();
+    memory.create_pool("vms").await.unwrap();
+    let images = Images::new(&memory.connect().await.unwrap(), "vms", "").await.unwrap();
+    images.create("disk", 1 << 20, &block::CreateOptions::default()).await.unwrap();
+    let machine = memory.machine_snapshot().await;
+    let cluster = memory.connect().await.unwrap();
+    for verb in ["set", "unset"].into_iter().cycle().take(20) {
+        cluster.command_line(&["osd", verb, "noout"], "").await.unwrap();
+    }
+    cluster.refresh_map().await.unwrap();
+    let exports = Exports::new(cluster, false);
+    let before = exports.open("vms/disk").await.unwrap();
+    before.image.write(0, vec![1].into()).await.unwrap();
+
+    memory.revert(&machine).await.unwrap();
+    before.image.write(0, vec![2].into()).await.unwrap_err();
+    assert_eq!(exports.list().await.unwrap(), ["vms/disk"]);
+    let after = exports.open("vms/disk").await.unwrap();
+    assert_eq!(after.image.read(0, 1).await.unwrap(), [0][..]);
+    after.image.write(0, vec![3].into()).await.unwrap();
+}
