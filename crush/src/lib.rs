@@ -32,7 +32,7 @@ pub use edit::{Location, Mode, is_valid_name};
 pub use error::{Error, ErrorKind};
 pub use map::{
     Algorithm, BUCKET_ITEMS_MAX, BUCKET_SLOTS_MAX, Bucket, BucketContents, ChooseArg, ChooseArgs, CrushMap,
-    DEVICES_MAX, HASH_RJENKINS1, ITEM_NONE, Profile, RULES_MAX, Rule, RuleType, Step, Tunables, WEIGHT_ONE,
+    DEVICES_MAX, HASH_RJENKINS1, ITEM_NONE, MsrVersion, Profile, RULES_MAX, Rule, RuleType, Step, Tunables, WEIGHT_ONE,
 };
 pub use rule::{RESULT_MAX, Workspace};
 pub use tree::TreeRow;

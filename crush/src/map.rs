@@ -16,11 +16,13 @@
 use std::collections::BTreeMap;
 
 mod bucket;
+mod msr_version;
 mod rules;
 mod tunables;
 
 pub use bucket::{Algorithm, Bucket, BucketContents, HASH_RJENKINS1};
 pub(crate) use bucket::{add_to_tree, tree_node_of};
+pub use msr_version::MsrVersion;
 pub use rules::{Rule, RuleType, Step};
 pub use tunables::{Profile, Tunables};
 

@@ -10,11 +10,12 @@
 
 mod choose_firstn;
 mod choose_indep;
+mod msr_version_1;
 mod multi_step_retry;
 
 use crate::compiled::{CompiledMap, Foresight, Permutations, Replacements};
 use crate::hash::hash32_2;
-use crate::map::{ITEM_NONE, Rule, Step, WEIGHT_ONE};
+use crate::map::{ITEM_NONE, MsrVersion, Rule, Step, WEIGHT_ONE};
 
 /// Marks a place that is still to be filled, while `indep` chooses. Never leaves this module.
 const ITEM_UNDEFINED: i32 = 0x7fff_fffe;
@@ -32,6 +33,8 @@ pub struct Workspace {
     leaves: Vec<i32>,
     /// For multi-step-retry rules: the items on the way to each place.
     ways: Vec<i32>,
+    /// For multi-step-retry rules: the entries of `ways` that led to no device.
+    fruitless: Vec<usize>,
     tries: Option<Vec<u32>>,
 }
 
@@ -127,10 +130,10 @@ impl CompiledMap {
             list.clear();
             list.resize(result_max, ITEM_NONE);
         }
-        if rule.rule_type.is_msr() {
-            mapping.run_multi_step(rule, result_max, workspace, result);
-        } else {
-            mapping.run(rule, result_max, workspace, result);
+        match rule.msr_version() {
+            None => mapping.run(rule, result_max, workspace, result),
+            Some(MsrVersion::Legacy) => mapping.run_msr_version_1(rule, result_max, workspace, result),
+            Some(MsrVersion::Ceph) => mapping.run_multi_step(rule, result_max, workspace, result),
         }
     }
 
@@ -211,7 +214,7 @@ impl Mapping<'_> {
         result_max: usize,
         workspace: &mut Workspace,
     ) -> usize {
-        let Workspace { permutations, foresight, at_hand, chosen, leaves, tries, ways: _ } = workspace;
+        let Workspace { permutations, foresight, at_hand, chosen, leaves, tries, .. } = workspace;
         let mut scratch = Scratch { permutations, foresight, tries: tries.as_mut() };
         let mut filled = 0;
         for item in &at_hand[..count_at_hand] {

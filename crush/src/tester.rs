@@ -126,7 +126,7 @@ fn replicas_of(rule: &Rule, settings: &Settings) -> (i32, i32) {
 /// How many devices a rule can reach, by Ceph's estimate: the fewest of what a step asks for and of the buckets (shadows
 /// included) of the type that it chooses. The expectations that the tester prints are based on it.
 fn most_reachable(map: &CrushMap, rule: &Rule) -> i64 {
-    let steps = rule.steps.iter().map(|step| step.to_stored());
+    let steps = rule.steps.iter().filter(|step| step.msr_version().is_none()).map(|step| step.to_stored());
     // The last step that chooses a type decides how many are wanted, and buckets count once for each step that chooses
     // them. Steps that set something count as choosing devices.
     let mut counts: BTreeMap<i32, (i32, usize)> = BTreeMap::new();

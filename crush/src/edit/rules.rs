@@ -113,6 +113,17 @@ impl CrushMap {
         Ok(u32::from(number))
     }
 
+    /// Replaces a rule. Its id and its name stay.
+    ///
+    /// # Errors
+    /// `NotFound` when there is none of this id.
+    pub fn replace_rule(&mut self, id: u32, rule: Rule) -> Result<(), Error> {
+        let slot = usize::try_from(id).ok().and_then(|id| self.rules.get_mut(id)?.as_mut());
+        let slot = slot.ok_or_else(|| Error::not_found(format!("there is no rule {id}")))?;
+        *slot = Rule { ruleset: slot.ruleset, ..rule };
+        Ok(())
+    }
+
     /// Removes a rule.
     ///
     /// # Errors

@@ -6,8 +6,8 @@ use super::Error;
 use super::grammar::{BucketText, ChooseArgText, RuleText, Statement, StepText, parse};
 use super::tokens::Token;
 use crate::map::{
-    Algorithm, BUCKET_ITEMS_MAX, ChooseArg, ChooseArgs, CrushMap, DEVICES_MAX, Rule, RuleType, Step, WEIGHT_ONE,
-    slot_of,
+    Algorithm, BUCKET_ITEMS_MAX, ChooseArg, ChooseArgs, CrushMap, DEVICES_MAX, MsrVersion, Rule, RuleType, Step,
+    WEIGHT_ONE, slot_of,
 };
 
 /// The largest weight of a device in a text map, as in Ceph: 10,000.
@@ -274,7 +274,12 @@ impl Compiler {
             unknown => return Err(text.rule_type.error(format!("unknown rule type '{unknown}'"))),
         };
         let (min_size, max_size) = text.sizes.unwrap_or(DEFAULT_SIZES);
-        let steps = text.steps.iter().map(|step| self.step(step)).collect::<Result<_, Error>>()?;
+        let steps: Vec<Step> = text.steps.iter().map(|step| self.step(step)).collect::<Result<_, Error>>()?;
+        let versions = steps.iter().filter_map(Step::msr_version).count();
+        if versions > usize::from(rule_type.is_msr()) {
+            let message = "set_msr_version may occur once, in a rule of type msr_firstn or msr_indep";
+            return Err(text.rule_type.error(message));
+        }
         let rule = Rule { steps, ruleset: id, rule_type, min_size, max_size };
         // A rule without name is added under one that no name can be, which is taken away again.
         let name = text.name.as_ref().map_or(" ", |name| name.word);
@@ -318,6 +323,9 @@ impl Compiler {
                 "set_chooseleaf_stable" => Step::SetChooseLeafStable(*value),
                 "set_msr_descents" => Step::SetMsrDescents(*value),
                 "set_msr_collision_tries" => Step::SetMsrCollisionTries(*value),
+                "set_msr_version" => MsrVersion::by_number(*value)
+                    .ok_or_else(|| what.error(format!("invalid set_msr_version {value}: expected 1 or 2")))?
+                    .step(),
                 unknown => return Err(what.error(format!("unknown step '{unknown}'"))),
             },
         })

@@ -185,6 +185,7 @@ impl Printer<'_> {
             Step::SetChooseLeafStable(value) => format!("set_chooseleaf_stable {value}"),
             Step::SetMsrDescents(value) => format!("set_msr_descents {value}"),
             Step::SetMsrCollisionTries(value) => format!("set_msr_collision_tries {value}"),
+            Step::Unknown { first, .. } if step.msr_version().is_some() => format!("set_msr_version {first}"),
             Step::Unknown { operation, first, second } => format!("unknown_{operation} {first} {second}"),
         }
     }

@@ -114,6 +114,7 @@ fn step(map: &CrushMap, step: Step) -> Value {
         Step::SetChooseLeafTries(value) => set("set_chooseleaf_tries", value),
         Step::SetMsrDescents(value) => set("set_msr_descents", value),
         Step::SetMsrCollisionTries(value) => set("set_msr_collision_tries", value),
+        Step::Unknown { first, .. } if step.msr_version().is_some() => set("set_msr_version", first),
         Step::SetChooseLocalTries(_)
         | Step::SetChooseLocalFallbackTries(_)
         | Step::SetChooseLeafVaryR(_)

@@ -6,7 +6,7 @@ use super::arguments::Arguments;
 use super::number::general;
 use super::run::Run;
 use super::{NAME, Stop};
-use crate::map::CrushMap;
+use crate::map::{CrushMap, MsrVersion};
 use crate::tester::{self, Observation, Outcome, Settings};
 use crate::weight;
 
@@ -19,6 +19,7 @@ impl Run<'_> {
             return Err(Stop(1));
         }
         let settings = settings(arguments);
+        let map = &map.clone().imported(|_, _| MsrVersion::Ceph);
         if arguments.test {
             self.test(map, arguments, &settings)?;
         }
@@ -87,7 +88,7 @@ impl Run<'_> {
     }
 
     fn compare(&mut self, map: &CrushMap, path: &str, settings: &Settings) -> Result<(), Stop> {
-        let other = self.read_map(path)?;
+        let other = self.read_map(path)?.imported(|_, _| MsrVersion::Ceph);
         let compared = tester::compare(map, &other, settings);
         let mut is_different = false;
         for (_, difference) in self.check(compared)? {

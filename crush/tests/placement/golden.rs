@@ -9,7 +9,7 @@ use crush::{CompiledMap, CrushMap, ITEM_NONE, Workspace, hash};
 use serde_json::Value;
 
 /// The JSON objects of one of the files, in order.
-fn vectors(name: &str) -> impl Iterator<Item = Value> {
+pub fn vectors(name: &str) -> impl Iterator<Item = Value> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors").join(name);
     let file = std::fs::File::open(&path).unwrap_or_else(|error| panic!("open {}: {error}", path.display()));
     BufReader::new(flate2::read::GzDecoder::new(file))
@@ -25,11 +25,11 @@ fn word(value: &Value) -> u32 {
     u32::try_from(number(value)).expect("an unsigned 32-bit number")
 }
 
-fn text(value: &Value) -> &str {
+pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
 }
 
-fn list(value: &Value) -> &[Value] {
+pub fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap_or_else(|| panic!("{value} is not a list"))
 }
 

@@ -5,6 +5,7 @@
 
 mod differential;
 mod golden;
+mod multi_step_retry;
 mod options;
 mod properties;
 mod random_map;

@@ -243,7 +243,8 @@ fn multi_step_retry_rules_keep_groups_in_hosts_and_hosts_apart() {
             Step::ChooseMsr { count: 2, type_id: 0 },
             Step::Emit,
         ];
-        let rule = crush::Rule { steps, ruleset: 0, rule_type: RuleType::MSR_INDEP, min_size: 1, max_size: 8 };
+        let mut rule = crush::Rule { steps, ruleset: 0, rule_type: RuleType::MSR_INDEP, min_size: 1, max_size: 8 };
+        rule.set_msr_version(if seed.0 % 2 == 0 { crush::MsrVersion::Legacy } else { crush::MsrVersion::Ceph });
         let rule = map.add_rule("msr", rule, None).expect("a new rule");
         let compiled = CompiledMap::new(&map).expect("a good map");
         let all_in = vec![WEIGHT_ONE; 48];

@@ -33,6 +33,13 @@ impl ClusterMap {
         self.require_min_compat_client() >= release
     }
 
+    /// Whether the pool's rule is a multi-step retry rule of version 2. Daemons and clients before release 7 compute
+    /// other OSDs for such a pool.
+    #[doc(hidden)]
+    pub fn uses_ceph_msr(&self, pool: &crate::Pool) -> bool {
+        self.crush.rule(pool.crush_rule).and_then(crush::Rule::msr_version) == Some(crush::MsrVersion::Ceph)
+    }
+
     /// The oldest client release that the cluster admits.
     pub fn require_min_compat_client(&self) -> Release {
         self.extensions.get(MIN_COMPAT_CLIENT).and_then(|value| release_of(value)).unwrap_or(Release::FIRST)

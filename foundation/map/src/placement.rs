@@ -137,6 +137,13 @@ impl ClusterMap {
         Placement { raw, up, up_primary, acting, acting_primary }
     }
 
+    /// A raw set after the PG's upmaps, with the OSDs that are down.
+    #[doc(hidden)]
+    pub fn upmapped(&self, pool: &Pool, pg: PgId, mut raw: Vec<Option<OsdId>>) -> Vec<Option<OsdId>> {
+        self.apply_upmap(pool, pg, &mut raw);
+        raw
+    }
+
     /// Replaces what operators or the balancer asked to be replaced.
     ///
     /// Ceph: an exception whose target is out is ignored, and a whole-set exception that is ignored also switches off the

@@ -253,13 +253,14 @@ impl Run<'_> {
                 self.error(&format!("error decoding crush map from {file}: {error}"));
                 Stop(1)
             })?;
-            map.crush = Arc::new(hierarchy);
+            let version = |id, rule: &_| map.crush.msr_version_of_replacement(id, rule, crush::MsrVersion::Ceph);
+            map.crush = Arc::new(hierarchy.imported(version));
             map.epoch = map.epoch.next();
             self.say(&format!("{NAME}: imported {} byte crush map from {file}", bytes.len()));
             modified = true;
         }
         if let Some(file) = &request.export_crush {
-            self.files.write(file, &map.crush.encode()).map_err(|reason| {
+            self.files.write(file, &CrushMap::clone(&map.crush).exported().encode()).map_err(|reason| {
                 self.error(&format!("error writing crush map to {file}: {reason}"));
                 Stop(1)
             })?;

@@ -154,6 +154,24 @@ fn an_older_client_is_refused_on_erasure_coded_pools_only() {
 }
 
 #[test]
+fn an_older_client_is_refused_on_pools_with_cephs_multi_step_retry_only() {
+    let mut map = copies::tests::map().map().clone();
+    let id = map.pools.values().next().unwrap().crush_rule;
+    let take = crush::Step::Take { item: map.crush.item_by_name("default").unwrap() };
+    let steps = vec![take, crush::Step::ChooseMsr { count: 0, type_id: 0 }, crush::Step::Emit];
+    let mut rule = crush::Rule { steps, rule_type: crush::RuleType::MSR_FIRSTN, ..map.crush.rule(id).unwrap().clone() };
+    let mut refusal = |version, release| {
+        rule.set_msr_version(version);
+        Arc::make_mut(&mut map.crush).replace_rule(id, rule.clone()).unwrap();
+        refusal_of(release, &map, Some(6), ClientId(6))
+    };
+    assert_eq!(refusal(crush::MsrVersion::Legacy, types::Release::SIXTH), None);
+    assert_eq!(refusal(crush::MsrVersion::Ceph, types::Release::SEVENTH), None);
+    let error = refusal(crush::MsrVersion::Ceph, types::Release::SIXTH).unwrap();
+    assert!(error.kind == types::ErrorKind::Denied && error.message.contains("release 7"), "{error}");
+}
+
+#[test]
 fn a_session_may_use_only_the_client_id_that_it_proved() {
     let mut map = copies::tests::map().map().clone();
     map.blocklist.insert(map::BlocklistEntry::Client(ClientId(5)), u64::MAX);
