@@ -58,7 +58,9 @@ pub(super) fn perf(perf: &OsdPerf) -> String {
 fn weight(node: &TreeNode, by_id: &BTreeMap<i32, &TreeNode>, depth: usize) -> f64 {
     match &node.children {
         Some(children) if depth < 64 => {
-            children.iter().filter_map(|child| by_id.get(child)).map(|child| weight(child, by_id, depth + 1)).sum()
+            // The sum of no floats is -0.
+            let children = children.iter().filter_map(|child| by_id.get(child));
+            children.fold(0.0, |sum, child| sum + weight(child, by_id, depth + 1))
         }
         _ => node.crush_weight.unwrap_or_default(),
     }

@@ -9,7 +9,7 @@ use client::{
     Cluster,
     records::{FLOATING_ADDRESS, HOST_ASSIGNMENT, PROTECTION_GOAL},
 };
-use protection::Goal;
+use protection::Level;
 use replies::mon::QuorumStatus;
 use telemetry::clock::boot_clock_now;
 use types::{Release, Time};
@@ -156,14 +156,16 @@ async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Opti
     Ok(hosts.iter().any(|host| host.status.failover.is_serving()).then_some(SERVING_REPORT_INTERVAL))
 }
 
-/// The type of the CRUSH buckets among which the roles are spread. The goal `room` needs a quorum without any one room.
+/// The type of the CRUSH buckets among which the roles are spread. A goal above the host needs a quorum
+/// without any one domain of its level.
 async fn spread_over(cluster: &Cluster, hosts: &[Host]) -> Result<&'static str> {
     let has_goals = cluster.map().daemons_support(Release::FIFTH);
-    if !has_goals || hosts.iter().all(|host| bucket_above(cluster, host, "room").is_none()) {
-        return Ok("rack");
+    let is_located = |host| Level::ABOVE_HOST.iter().any(|level| bucket_above(cluster, host, level.name()).is_some());
+    if !has_goals || !hosts.iter().any(is_located) {
+        return Ok(Level::Rack.name());
     }
     let summary: protection::Summary = query(cluster, "protection", &[]).await?;
-    Ok(if summary.goal == Goal::Room { "room" } else { "rack" })
+    Ok(summary.goal.level().filter(|level| *level > Level::Host).unwrap_or(Level::Rack).name())
 }
 
 fn bucket_above(cluster: &Cluster, host: &Host, kind: &str) -> Option<String> {

@@ -14,7 +14,7 @@ use crate::directory::mode::{HostRole, HostState};
 /// What the cluster map says about a host.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Site {
-    /// The CRUSH bucket above the host, among which the roles are spread: its rack, or its room for the goal `room`.
+    /// The CRUSH bucket above the host, among which the roles are spread: its rack, or that of the goal's level.
     pub domain: Option<String>,
     /// Whether one of the host's OSDs is up.
     pub is_up: bool,

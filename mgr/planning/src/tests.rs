@@ -192,7 +192,7 @@ fn a_recovering_replica_does_not_count() {
 }
 
 fn place(host: &str, disk: &str) -> Place {
-    Place { disk: disk.to_owned(), host: host.to_owned(), room: None }
+    Place { disk: disk.to_owned(), host: host.to_owned(), buckets: [].into() }
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! What a cluster survives now: the loss of which disk, host or room leaves it serving, and which loses nothing.
+//! What a cluster survives now: the loss of which disk, host, rack or room leaves it serving, and which loses nothing.
 //!
 //! Owns: the one computation behind `status`, `protection`, health, `ok-to-stop`, `durability` and `what-if`
 //! (decision 0550). Does not know: how old a report is, or what the operator's goal is.

@@ -17,8 +17,9 @@ pub enum Goal {
     Disk,
     /// Any one host.
     Host,
-    /// Any one room.
-    Room,
+    /// Any one domain of a level above the host, such as a rack.
+    #[serde(untagged)]
+    Above(Level),
 }
 
 impl Goal {
@@ -28,7 +29,17 @@ impl Goal {
             Self::None => None,
             Self::Disk => Some(Level::Disk),
             Self::Host => Some(Level::Host),
-            Self::Room => Some(Level::Room),
+            Self::Above(level) => Some(level),
+        }
+    }
+}
+
+impl From<Level> for Goal {
+    fn from(level: Level) -> Self {
+        match level {
+            Level::Disk => Self::Disk,
+            Level::Host => Self::Host,
+            _ => Self::Above(level),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The worst that the loss of any one disk, host or room does to a pool, to a service and to the whole cluster.
+//! The worst that the loss of any one disk, host, rack or room does to a pool, to a service and to the whole cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -194,7 +194,8 @@ mod tests {
     #[test]
     fn the_disk_that_two_replicas_share_is_named_as_the_one_that_stops_writes() {
         let osds = [0, 1, 2].map(OsdId);
-        let places = ["hdd", "ssd", "ssd"].map(|disk| Place { disk: disk.into(), host: "a".into(), room: None });
+        let places =
+            ["hdd", "ssd", "ssd"].map(|disk| Place { disk: disk.into(), host: "a".into(), buckets: [].into() });
         let topology = Topology { osds: osds.into_iter().zip(places).collect(), ..Topology::default() };
         let (mut tally, copies) = (Tally::default(), Copies::replicas(&osds, 2));
         tally.add(&copies, &copies, &topology, &[Level::Disk]);

@@ -1,4 +1,4 @@
-//! Where the OSDs and the services are: on which disk, on which host, and in which room.
+//! Where the OSDs and the services are: on which disk, on which host, and in which rack or room.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,7 +7,7 @@ use std::{
 
 use records::hosts::DiskUse;
 use serde::{Deserialize, Serialize};
-use types::OsdId;
+use types::{OsdId, Release};
 
 /// A kind of failure domain. Each contains those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -17,29 +17,109 @@ pub enum Level {
     Disk,
     /// A machine.
     Host,
+    /// A CRUSH bucket of type `chassis`.
+    Chassis,
+    /// A CRUSH bucket of type `rack`.
+    Rack,
+    /// A CRUSH bucket of type `row`.
+    Row,
+    /// A CRUSH bucket of type `pdu`.
+    Pdu,
+    /// A CRUSH bucket of type `pod`.
+    Pod,
     /// A CRUSH bucket of type `room`.
     Room,
+    /// A CRUSH bucket of type `datacenter`.
+    Datacenter,
+    /// A CRUSH bucket of type `zone`.
+    Zone,
+    /// A CRUSH bucket of type `region`.
+    Region,
+}
+
+impl Level {
+    /// The levels above the host, from the lowest up. They are Ceph's types of CRUSH buckets.
+    pub const ABOVE_HOST: [Self; 9] = [
+        Self::Chassis,
+        Self::Rack,
+        Self::Row,
+        Self::Pdu,
+        Self::Pod,
+        Self::Room,
+        Self::Datacenter,
+        Self::Zone,
+        Self::Region,
+    ];
+
+    /// The word for the level. From `host` up, it is also the name of the CRUSH type.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Disk => "disk",
+            Self::Host => "host",
+            Self::Chassis => "chassis",
+            Self::Rack => "rack",
+            Self::Row => "row",
+            Self::Pdu => "pdu",
+            Self::Pod => "pod",
+            Self::Room => "room",
+            Self::Datacenter => "datacenter",
+            Self::Zone => "zone",
+            Self::Region => "region",
+        }
+    }
+
+    /// The inverse of [`Self::name`].
+    pub fn by_name(name: &str) -> Option<Self> {
+        [Self::Disk, Self::Host].into_iter().chain(Self::ABOVE_HOST).find(|level| level.name() == name)
+    }
+
+    /// The release that all daemons need before the monitors use this level. Older daemons cannot parse its name.
+    pub fn release(self) -> Release {
+        if matches!(self, Self::Disk | Self::Host | Self::Room) { Release::FIFTH } else { Release::SEVENTH }
+    }
 }
 
 impl fmt::Display for Level {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Disk => "disk",
-            Self::Host => "host",
-            Self::Room => "room",
-        })
+        f.write_str(self.name())
     }
 }
 
 /// The failure domains of a daemon. Their names are unique in the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "PlaceJson", into = "PlaceJson")]
 pub struct Place {
     /// `HOST:PATH`, or the daemon's name if its disk is not known. Empty for a daemon that needs no disk.
     pub disk: String,
     /// The host's name, or else its IP address.
     pub host: String,
-    /// All hosts without a room count as one further room.
-    pub room: Option<String>,
+    /// The CRUSH buckets above the host. All hosts that have none at a level count as one further domain there.
+    pub buckets: BTreeMap<Level, String>,
+}
+
+/// Each bucket is a key beside `disk` and `host`. The key `room` is always present, and is `null` without a room.
+#[derive(Serialize, Deserialize)]
+struct PlaceJson {
+    disk: String,
+    host: String,
+    #[serde(flatten)]
+    buckets: BTreeMap<String, Option<String>>,
+}
+
+impl From<PlaceJson> for Place {
+    fn from(PlaceJson { disk, host, buckets }: PlaceJson) -> Self {
+        let known = buckets.into_iter().filter_map(|(level, name)| Level::by_name(&level).zip(name));
+        Self { disk, host, buckets: known.collect() }
+    }
+}
+
+impl From<Place> for PlaceJson {
+    fn from(Place { disk, host, buckets }: Place) -> Self {
+        let named = buckets.into_iter().map(|(level, name)| (level.to_string(), Some(name)));
+        let mut buckets = BTreeMap::from([(Level::Room.to_string(), None)]);
+        buckets.extend(named);
+        Self { disk, host, buckets }
+    }
 }
 
 impl Place {
@@ -48,7 +128,7 @@ impl Place {
         match level {
             Level::Disk => &self.disk,
             Level::Host => &self.host,
-            Level::Room => self.room.as_deref().unwrap_or("(none)"),
+            _ => self.buckets.get(&level).map_or("(none)", String::as_str),
         }
     }
 }
@@ -87,10 +167,10 @@ impl Topology {
         Disk(self.osds.get(&osd).map(|place| place.disk.as_str()).ok_or(osd))
     }
 
-    /// The levels at which failures are assessed. Rooms count once an OSD is in one.
+    /// The levels at which failures are assessed. A level above the host counts once an OSD has a bucket there.
     pub fn levels(&self) -> Vec<Level> {
-        let has_rooms = self.osds.values().any(|place| place.room.is_some());
-        [Level::Disk, Level::Host].into_iter().chain(has_rooms.then_some(Level::Room)).collect()
+        let above: BTreeSet<Level> = self.osds.values().flat_map(|place| place.buckets.keys().copied()).collect();
+        [Level::Disk, Level::Host].into_iter().chain(above).collect()
     }
 }
 

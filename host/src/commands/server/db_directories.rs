@@ -19,7 +19,7 @@ use platform::{
     durable::Replacement,
     storage::{Disk, probe},
 };
-use protection::{FULL_SIZE, configured_size};
+use protection::{FULL_SIZE, Level, configured_size};
 use types::{OsdId, Release, Uuid};
 
 use super::{
@@ -231,7 +231,7 @@ async fn tolerated_osds(folder: &Folder, cluster: &Cluster, layout: &Layout) -> 
     let is_free = match protection["goal"].as_str() {
         Some("none") => protection["goal_stated"] == true || layout.has_one_data_disk(),
         // The loss of the whole host is covered.
-        Some("host" | "room") => protection["goal_met"] == true,
+        Some(goal) if Level::by_name(goal) >= Some(Level::Host) => protection["goal_met"] == true,
         _ => false,
     };
     if is_free {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
-use crush::{CrushMap, Mode, Rule, Step};
+use crush::{CrushMap, Mode, MsrVersion, Rule, Step};
 use map::{Change, ClusterMap};
 use replies::{
     Decimal,
@@ -16,6 +16,7 @@ use wire::CommandAnswer;
 use super::{
     Arguments,
     output::{answer_json, answer_status},
+    table::CONFIRM,
 };
 use crate::{
     model::{
@@ -26,6 +27,7 @@ use crate::{
     },
     planning::{
         erasure_profiles::{self, Profile},
+        pins,
         view::View,
     },
 };
@@ -115,6 +117,7 @@ fn describe_step(crush: &CrushMap, step: Step) -> RuleStep {
         Step::SetChooseLeafStable(value) => set("set_chooseleaf_stable", value),
         Step::SetMsrDescents(value) => set("set_msr_descents", value),
         Step::SetMsrCollisionTries(value) => set("set_msr_collision_tries", value),
+        Step::Unknown { first, .. } if step.msr_version().is_some() => set("set_msr_version", first),
         Step::Unknown { operation, first, second } => {
             RuleStep::Unknown { op: operation.into(), arg1: first.into(), arg2: second.into() }
         }
@@ -230,7 +233,8 @@ pub(super) fn rule_create_erasure(_: &View<'_>, draft: &mut Draft, arguments: &A
         return Ok(answer_status(format!("rule {name} already exists")));
     }
     let profile = Profile::by_name(draft.map(), arguments.text_if("profile").unwrap_or(erasure_profiles::DEFAULT))?;
-    edit(draft, |crush| profile.create_rule(crush, name).map(drop))?;
+    let version = hierarchy::new_msr_version(draft.map());
+    edit(draft, |crush| profile.create_rule(crush, name, version).map(drop))?;
     Ok(rule_created(draft.map(), name))
 }
 
@@ -265,6 +269,36 @@ pub(super) fn rule_rename(_: &View<'_>, draft: &mut Draft, arguments: &Arguments
     Ok(answer_status(format!("rule {from} renamed to {to}")))
 }
 
+fn check_msr_gate(map: &ClusterMap, version: MsrVersion) -> Result<()> {
+    if version == MsrVersion::Legacy || version == hierarchy::new_msr_version(map) {
+        return Ok(());
+    }
+    Err(Error::invalid("version 2 of multi-step retry rules needs `require_osd_release` 7; finish the upgrade first"))
+}
+
+pub(super) fn rule_set_msr_version(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (name, number, before) = (arguments.text("name"), arguments.integer("version"), draft.map().clone());
+    let version = if number == 1 { MsrVersion::Legacy } else { MsrVersion::Ceph };
+    check_msr_gate(&before, version)?;
+    let id = super::pool::rule_by_name(&before, name)?;
+    let Some(mut rule) = before.crush.rule(id).filter(|rule| rule.rule_type.is_msr()).cloned() else {
+        return Err(Error::invalid(format!("invalid rule `{name}`: expected the type msr_firstn or msr_indep")));
+    };
+    let mut status = format!("rule {name} has version {number}");
+    if rule.msr_version() == Some(version) {
+        return Ok(answer_status(status));
+    }
+    rule.set_msr_version(version);
+    edit(draft, |crush| crush.replace_rule(id, rule).map_err(from_crush))?;
+    if !pins::keep_placement(draft, &before, &[].into())? {
+        status += "; its data moves, because the cluster has too many PGs to keep them in place";
+    }
+    if version == MsrVersion::Ceph {
+        status += "; its pools refuse clients before release 7";
+    }
+    Ok(answer_status(status))
+}
+
 pub(super) fn add_bucket(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (name, kind) = (arguments.text("name"), arguments.text("type"));
     if draft.map().crush.item_by_name(name).is_some() {
@@ -297,9 +331,28 @@ fn contains(crush: &CrushMap, top: i32, item: i32) -> bool {
         || crush.bucket(top).is_some_and(|bucket| bucket.items().iter().any(|child| contains(crush, *child, item)))
 }
 
+/// Refuses a move out of the item's root, into a new bucket that is below no root. A misspelled name does that.
+fn check_stays_in_root(before: &CrushMap, after: &CrushMap, item: i32, name: &str) -> Result<()> {
+    let ((was, root), (kind, top)) = match (before.location_of(item).pop(), after.location_of(item).pop()) {
+        (Some(old), Some(new)) => (old, new),
+        _ => return Ok(()),
+    };
+    if was != "root" || kind == "root" || before.item_by_name(&top).is_some() {
+        return Ok(());
+    }
+    let others = before.buckets().filter(|bucket| before.type_name(bucket.type_id().into()) == Some(&kind));
+    let hint = nearest(&top, others.filter_map(|bucket| before.name(bucket.id())));
+    Err(Error::invalid(format!(
+        "{kind} `{top}` does not exist{}, and {name} would leave the root `{root}`; add root={root} to create the \
+         {kind} there, or --yes-i-really-mean-it",
+        hint.map(|other| format!(" (did you mean `{other}`?)")).unwrap_or_default()
+    )))
+}
+
 pub(super) fn move_item(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let name = arguments.text("name");
     let place = location(arguments.words("args"))?;
+    let before = Arc::clone(&draft.map().crush);
     edit(draft, |crush| {
         let item = item_by_name(crush, name)?;
         if item >= 0 {
@@ -307,6 +360,9 @@ pub(super) fn move_item(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
             crush.create_or_move(item, weight, &place).map_err(from_crush)?;
         } else {
             crush.move_bucket(item, &place).map_err(from_crush)?;
+        }
+        if !arguments.is_confirmed(CONFIRM.name) {
+            check_stays_in_root(&before, crush, item, name)?;
         }
         check_location(crush, item, name, &place)
     })?;
@@ -395,7 +451,7 @@ pub(super) fn class_ls(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
 pub(super) fn getcrushmap(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(CommandAnswer {
         status: format!("crush map of epoch {}", view.map.epoch()),
-        output: Bytes::from(view.map.map().crush.encode()),
+        output: Bytes::from(CrushMap::clone(&view.map.crush).exported().encode()),
     })
 }
 
@@ -412,7 +468,13 @@ pub(super) fn setcrushmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments
     if arguments.input.is_empty() {
         return Err(Error::invalid("missing input: give a CRUSH map in Ceph's binary or text format with -i FILE"));
     }
-    let crush = read_hierarchy(&arguments.input)?;
+    let (present, new) = (&draft.map().crush, hierarchy::new_msr_version(draft.map()));
+    let crush =
+        read_hierarchy(&arguments.input)?.imported(|id, rule| present.msr_version_of_replacement(id, rule, new));
+    crush
+        .rules()
+        .filter_map(|(_, rule)| rule.msr_version())
+        .try_for_each(|version| check_msr_gate(draft.map(), version))?;
     for pool in draft.map().pools.values() {
         if crush.rule(pool.crush_rule).is_none() {
             return Err(Error::invalid(format!(

@@ -72,7 +72,9 @@ pub(super) fn review(map: &ClusterMap, pool: &Pool, arguments: &Arguments) -> Re
 fn provide_rule(draft: &mut Draft, profile: &Profile, pool: &Pool) -> Result<u32> {
     let mut crush = CrushMap::clone(&draft.map().crush);
     let [name, fallback] = own_rule_names(pool);
-    let rule = profile.create_rule(&mut crush, &name).or_else(|_| profile.create_rule(&mut crush, &fallback))?;
+    let mut create =
+        |name| profile.create_rule(&mut crush, name, crate::model::hierarchy::new_msr_version(draft.map()));
+    let rule = create(&name).or_else(|_| create(&fallback))?;
     draft.change(Change::Crush(Arc::new(crush)))?;
     Ok(rule)
 }

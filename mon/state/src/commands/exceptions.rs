@@ -3,11 +3,14 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use map::{Change, ClusterMap, Pool, UPMAP_ITEMS_PER_PG_MAX};
-use types::{Error, OsdId, PgId, Result};
+use types::{EntityKind, Error, OsdId, PgId, Result};
 use wire::CommandAnswer;
 
 use super::{Arguments, output::answer_status};
-use crate::{model::draft::Draft, planning::view::View};
+use crate::{
+    model::{draft::Draft, location, spread::Spread},
+    planning::view::View,
+};
 
 fn pool_of(map: &ClusterMap, pg: PgId) -> Result<&Arc<Pool>> {
     let pool = map.pools.get(&pg.pool).ok_or_else(|| Error::not_found(format!("pool {} does not exist", pg.pool)))?;
@@ -39,6 +42,18 @@ fn check_distinct(osds: &[OsdId]) -> Result<()> {
 fn list(osds: &[OsdId]) -> String {
     let names: Vec<String> = osds.iter().map(OsdId::to_string).collect();
     format!("[{}]", names.join(","))
+}
+
+/// Warns if the PG's upmaps put more members in one failure domain than its rule allows. Ceph accepts such an upmap too.
+fn warn_if_crowded(view: &View<'_>, map: &ClusterMap, pg: PgId) -> String {
+    // The balancer checks its own upmaps, and sends many.
+    let pool = view.map.pools.get(&pg.pool).filter(|_| view.asker.kind != EntityKind::Mgr);
+    let crowded = pool.and_then(|pool| Spread::of(map, pool)?.crowded(&map.upmapped(pool, pg, view.map.place(pg).raw)));
+    crowded.map_or_else(String::new, |(bucket, count)| {
+        let domain = location::describe(&map.crush, bucket);
+        let domain = domain.split('~').next().unwrap_or_default();
+        format!("; warning: {count} OSDs of the PG are in {domain}, which its CRUSH rule does not allow")
+    })
 }
 
 pub(super) fn pg_temp(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -82,7 +97,7 @@ pub(super) fn rm_primary_temp(_: &View<'_>, draft: &mut Draft, arguments: &Argum
     Ok(answer_status(format!("clear {pg} primary_temp mapping")))
 }
 
-pub(super) fn pg_upmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn pg_upmap(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (pg, osds) = (arguments.pg("pgid"), arguments.osds("id"));
     let pool = pool_of(draft.map(), pg)?;
     if osds.len() != usize::try_from(pool.size).unwrap_or(usize::MAX) {
@@ -96,7 +111,7 @@ pub(super) fn pg_upmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     check_osds(draft.map(), osds)?;
     check_distinct(osds)?;
     draft.change(Change::PgUpmap(pg, Some(osds.to_vec())))?;
-    Ok(answer_status(format!("set {pg} pg_upmap mapping to {}", list(osds))))
+    Ok(answer_status(format!("set {pg} pg_upmap mapping to {}{}", list(osds), warn_if_crowded(view, draft.map(), pg))))
 }
 
 pub(super) fn rm_pg_upmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -106,7 +121,7 @@ pub(super) fn rm_pg_upmap(_: &View<'_>, draft: &mut Draft, arguments: &Arguments
     Ok(answer_status(format!("clear {pg} pg_upmap mapping")))
 }
 
-pub(super) fn pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn pg_upmap_items(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (pg, osds) = (arguments.pg("pgid"), arguments.osds("id"));
     pool_of(draft.map(), pg)?;
     if !osds.len().is_multiple_of(2) {
@@ -129,7 +144,11 @@ pub(super) fn pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Argume
     }
     let text: Vec<String> = pairs.iter().map(|(from, to)| format!("{from}->{to}")).collect();
     draft.change(Change::PgUpmapItems(pg, Some(pairs)))?;
-    Ok(answer_status(format!("set {pg} pg_upmap_items mapping to [{}]", text.join(","))))
+    Ok(answer_status(format!(
+        "set {pg} pg_upmap_items mapping to [{}]{}",
+        text.join(","),
+        warn_if_crowded(view, draft.map(), pg)
+    )))
 }
 
 pub(super) fn rm_pg_upmap_items(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -141,17 +141,17 @@ fn check_gate(draft: &Draft) -> Result<()> {
     Err(Error::invalid("limiting the roles of a host needs `require_osd_release` 7; finish the upgrade first"))
 }
 
-fn may(state: &State, asker: &EntityName, prefix: &str, (name, value): (&str, &str)) -> bool {
+pub(super) fn may(state: &State, asker: &EntityName, prefix: &str, (name, value): (&str, &str)) -> bool {
     let argument = |wanted: &str| (wanted == name).then(|| value.to_owned());
     let needs = Permissions::READ | Permissions::WRITE | Permissions::EXECUTE;
     let access = CommandAccess { service: Service::Mon, family: "auth", prefix, argument: &argument, needs };
     state.check_access(asker, &access).is_ok()
 }
 
-/// Whether a token or a host's key may send a command of this file. Their stored capabilities predate these commands.
+/// Whether a token or a host's key may send a command for a joining host. Their stored capabilities predate these commands.
 pub(crate) fn is_for_enrolling_key(state: &State, asker: &EntityName, prefix: &str, arguments: &Arguments) -> bool {
     let host = arguments.given("host").or_else(|| enrollment::host_of_key(asker)).unwrap_or_default();
-    [SET, OWN].contains(&prefix) && may(state, asker, "auth enroll", ("host", host))
+    [SET, OWN, super::location::ADD_HOST].contains(&prefix) && may(state, asker, "auth enroll", ("host", host))
 }
 
 /// Whether a host may run a role.

@@ -41,6 +41,9 @@ pub(super) fn make(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     if let Some(host) = arguments.text_if("rejoin") {
         grants = format!("{grants}, {}", super::enrollment::rejoin_grant(view, draft, host)?);
     }
+    if let Some(location) = super::location::token_grants(draft, arguments)? {
+        grants = format!("{grants}, {location}");
+    }
     capabilities.set(Service::Mon, &grants)?;
     entities::put(view, draft, &name, &KeyringEntry { key: token.key.clone(), capabilities })?;
     draft.set_key(entity_end_key(&name), Some(encode_end(end_ms)));

@@ -149,9 +149,10 @@ pub(super) fn reweight(view: &View<'_>, draft: &mut Draft, arguments: &Arguments
     Ok(answer_status(format!("reweighted osd.{osd} to {} ({:x})", share(weight), weight.0)))
 }
 
-pub(super) fn primary_affinity(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+pub(super) fn primary_affinity(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (osd, affinity) = (arguments.osd("id"), Weight(arguments.decimal("weight")));
     osd_state(draft, osd)?;
+    super::primary_location::check_affinity(view, osd, affinity)?;
     draft.change(Change::OsdPrimaryAffinity { osd, affinity })?;
     Ok(answer_status(format!("set osd.{osd} primary-affinity to {} ({:x})", share(affinity), affinity.0)))
 }

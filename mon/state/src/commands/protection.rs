@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use protection::{
-    Copies, Goal, Growth, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
+    Copies, Goal, Growth, Level, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
 };
 use serde::Serialize;
 use types::{Error, PoolId, Release, Result};
@@ -27,6 +27,8 @@ use crate::{
     },
 };
 
+pub(super) const GOALS: &[&str] =
+    &["auto", "none", "disk", "host", "chassis", "rack", "row", "pdu", "pod", "room", "datacenter", "zone", "region"];
 /// The most hosts and daemons that the line `down` names.
 const DOWN_NAMED_MAX: usize = 5;
 
@@ -92,10 +94,12 @@ impl Report<'_> {
         let origin = if self.goal_stated { "set by the operator" } else { "automatic" };
         let is_unknown =
             goal.level().and_then(|level| levels.get(&level)).is_some_and(|at| at.verdict == Verdict::Unknown);
-        let state = match goal_met {
-            true if is_unknown => "being assessed",
-            true => "met",
-            false => "NOT MET",
+        let mut above = levels.iter().filter(|(level, _)| **level > Level::Host && Some(**level) > goal.level());
+        let state = match (goal_met, above.find(|(_, finding)| finding.verdict == Verdict::MayLoseData)) {
+            (true, _) if is_unknown => "being assessed".to_owned(),
+            (true, Some((level, _))) => format!("met, but it does not cover the loss of a {level}"),
+            (true, None) => "met".to_owned(),
+            (false, _) => "NOT MET".to_owned(),
         };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
         lines.extend(short_list(self.down, DOWN_NAMED_MAX).map(|down| format!("down:     {down}")));
@@ -182,10 +186,17 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     let stated = match arguments.text("goal") {
         "auto" => None,
         "none" => Some(Goal::None),
-        "disk" => Some(Goal::Disk),
-        "host" => Some(Goal::Host),
-        "room" => Some(Goal::Room),
-        other => return Err(Error::internal(format!("the goal `{other}` is declared but not handled"))),
+        name => {
+            let level = Level::by_name(name)
+                .ok_or_else(|| Error::internal(format!("the goal `{name}` is declared but not handled")))?;
+            if !draft.map().daemons_support(level.release()) {
+                return Err(Error::invalid(format!(
+                    "the goal `{level}` needs require_osd_release {}; finish the upgrade first",
+                    level.release()
+                )));
+            }
+            Some(level.into())
+        }
     };
     let request = Request::Goal { stated, is_erasure: arguments.is_confirmed("erasure") };
     let mut lines = planner::plan(view, draft, request)?.lines;

@@ -1,19 +1,52 @@
 //! The health check that compares what the cluster survives with the protection goal.
 
+use std::collections::BTreeSet;
+
 use protection::{Goal, Level, Stage, Verdict};
 use types::{Release, Result};
 
 use super::Problem;
-use crate::planning::{
-    planner::{self, is_default_size_reduced},
-    protection::{Record, pool_shortfalls},
-    topology::{Hardware, MONITORS, hardware},
-    view::View,
+use crate::{
+    model::spread::Spread,
+    planning::{
+        failure_domain,
+        planner::{self, is_default_size_reduced},
+        protection::{Record, pool_shortfalls},
+        topology::{Hardware, MONITORS, hardware, upper_levels},
+        view::View,
+    },
 };
 
 /// Everything that keeps the cluster from its goal.
 pub(crate) fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
-    unfinished_move(view, record).into_iter().chain(missing_copies(view, record, hardware)).collect()
+    let missing = missing_copies(view, record, hardware);
+    unfinished_move(view, record).into_iter().chain(missing).chain(exposed_levels(view, record)).collect()
+}
+
+/// The levels above the host at which one domain can hold all replicas of a PG. The automatic goal never moves data
+/// for such a level, so the operator must choose. This follows from the rules, and needs no statistics.
+fn exposed_levels(view: &View<'_>, record: &Record) -> Vec<String> {
+    let map = view.map.map();
+    if record.stated || !map.daemons_support(Release::SEVENTH) {
+        return Vec::new();
+    }
+    let describe = |(level, type_id): (Level, i32)| {
+        map.crush.buckets().find(|bucket| i32::from(bucket.type_id()) == type_id)?;
+        let (domains, mut seen) = (failure_domain::domains(map, level.name()), BTreeSet::new());
+        // The loss of the only domain is the loss of the cluster.
+        let mut pools =
+            map.pools.values().filter(|pool| domains.len() > 1 && pool.size > 1 && record.covers(view, pool));
+        let pool = pools.find(|pool| {
+            let is_exposed = |spread: Spread| domains.iter().any(|osds| spread.most_on(osds) >= pool.size as usize);
+            seen.insert((pool.crush_rule, pool.size)) && Spread::of(map, pool).is_some_and(is_exposed)
+        })?;
+        Some(format!(
+            "pool '{}' can have all replicas of an object in one {level}; `ika protection set {level}` spreads them, \
+             and `ika protection set host` accepts the risk",
+            pool.name
+        ))
+    };
+    upper_levels(map).filter_map(describe).collect()
 }
 
 fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
@@ -30,7 +63,7 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
     let topology = &hardware.topology;
     let Some(level) = record.goal.level() else { return Vec::new() };
     if !topology.levels().contains(&level) {
-        return vec![format!("no OSD is in a {level}; `ika osd crush move HOST {level}=NAME` places a host")];
+        return vec![format!("no OSD is in a {level}; {}", planner::advise_location(view.map, level))];
     }
     let (mut shortfalls, _) = pool_shortfalls(view, record, view.memory.assessor.pools(view, topology));
     if shortfalls.is_empty() && !record.reached {
@@ -58,11 +91,16 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
 pub(super) fn check(view: &View<'_>) -> Option<Problem> {
     let find = || -> Result<(String, Vec<String>)> {
         let record = Record::of(view.state)?;
-        let summary = format!("the protection goal `{}` is not met", record.goal);
-        if record.goal == Goal::None {
-            return Ok((summary, unfinished_move(view, &record).into_iter().collect()));
+        let mut detail = Vec::from_iter(unfinished_move(view, &record));
+        if record.goal != Goal::None {
+            detail.extend(missing_copies(view, &record, &*hardware(view)?));
         }
-        Ok((summary, shortfalls(view, &record, &*hardware(view)?)))
+        let summary = match detail.is_empty() {
+            true => "the automatic protection goal does not cover all failure domains".to_owned(),
+            false => format!("the protection goal `{}` is not met", record.goal),
+        };
+        detail.extend(exposed_levels(view, &record));
+        Ok((summary, detail))
     };
     let (summary, detail) =
         find().unwrap_or_else(|error| ("the protection goal cannot be checked".to_owned(), vec![error.message]));

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use protection::records::hosts::{HostChecks, SUMMARY_KEY};
 
 use super::{Problem, jobs::unreadable};
-use crate::planning::view::View;
+use crate::{
+    model::{hierarchy::ROOT, location},
+    planning::view::View,
+};
 
 /// The lines of detail, by code.
 type Details = BTreeMap<String, Vec<String>>;
@@ -26,4 +29,14 @@ pub(super) fn device_health(view: &View<'_>) -> Option<Problem> {
         Ok(details) => problem(&details, "DEVICE_HEALTH", "disks report SMART problems"),
         Err(error) => Some(unreadable(SUMMARY_KEY, &error)),
     }
+}
+
+pub(super) fn unlocated(view: &View<'_>) -> Option<Problem> {
+    let (crush, hosts) = (&view.map.crush, location::unlocated(&view.map.crush));
+    let root = crush.item_by_name(ROOT).filter(|_| !hosts.is_empty());
+    let lacking = root.and_then(|root| location::lacking_level(view.map, crush, root));
+    let wanted = lacking.map_or_else(|| format!("root={ROOT}"), |(_, kind)| format!("{kind}=NAME"));
+    let advise = |host| format!("host {host} gets no data; run `ika osd crush move-hosts {wanted} {host}`");
+    let detail = hosts.iter().filter_map(|host| crush.name(*host)).map(advise).collect();
+    Problem::of(format!("{} host(s) have no location", hosts.len()), detail)
 }

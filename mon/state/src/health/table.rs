@@ -112,6 +112,13 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         next: "ika host ls",
         guide: "docs/operating/install.md#roles",
     }
+    "HOST_UNLOCATED" (Warning, Computed(hosts::unlocated)) {
+        cause: "A host has joined without a location, while a pool is placed by rack or by another level.",
+        effect: "the OSDs of these hosts get no data",
+        remedy: "Give each host its location with `ika osd crush move-hosts`.",
+        next: "ika osd tree",
+        guide: "docs/operating/racks.md#adding-hosts",
+    }
     "JOB_OVERDUE" (Warning, Computed(jobs::overdue)) {
         cause: "A job fails, waits for a worker or still runs, and is late by twice its interval or by 10 minutes.",
         effect: "scheduled backups or snapshots are not being made; check the job workers",

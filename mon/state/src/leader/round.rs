@@ -30,7 +30,7 @@ use crate::{
         boot::{self, BootOutcome},
         choose_tries, clients, cluster_network, credentials, drain, failure, history, managers, mds,
         memory::{ClientBlock, Memory},
-        out, placement_requests, planner, protection, quotas, resizing, s3_pools, slow, time,
+        out, placement_requests, planner, primary_location, protection, quotas, resizing, s3_pools, slow, time,
         view::View,
     },
     reports::releases::check_release,
@@ -143,6 +143,8 @@ impl<'a> Round<'a> {
         }
         if behind.is_none() {
             self.run_services();
+            self.run_service("pins", |_, draft| crate::planning::pins::plan_new_osds(draft));
+            self.run_service("upmaps", |_, draft| crate::planning::pins::plan_broken_upmaps(draft));
             history::plan_forget(self.input.state, &self.memory, &mut self.draft);
             time::plan_record(now, &self.memory, &mut self.draft);
         }
@@ -274,6 +276,7 @@ impl<'a> Round<'a> {
             memory.good_since = good_since;
             planned
         });
+        self.run_service("primaries", |_, draft| primary_location::plan_primary_location(state, draft));
         self.run_service("drain", |memory, draft| {
             let mut drains = std::mem::take(&mut memory.drains);
             let planned = drain::plan_drain(&mut drains, &View { now, asker, state, map, memory, settings }, draft);

@@ -133,6 +133,13 @@ pub(crate) fn shortage(
 fn rule_cause(map: &ClusterMap, rule: u32, needed: usize) -> String {
     rule_defect(map, rule, needed).unwrap_or_else(|| {
         let name = map.crush.rule_name(rule).unwrap_or_default();
+        let version = map.crush.rule(rule).and_then(crush::Rule::msr_version);
+        if version.is_some_and(|version| version != hierarchy::new_msr_version(map)) {
+            return format!(
+                "CRUSH rule `{name}` has version 1 of `choosemsr`, which can miss usable OSDs; \
+                 `ika osd crush rule set-msr-version {name} 2` finds them"
+            );
+        }
         format!("CRUSH rule `{name}` selects too few OSDs; check its steps, the weights and the tunables")
     })
 }

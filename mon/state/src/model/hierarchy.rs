@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crush::{CrushMap, ErrorKind, Mode, Rule, RuleType, Step};
-use map::Change;
-use types::{Error, OsdId, Result};
+use crush::{CrushMap, ErrorKind, Mode, MsrVersion, Rule, RuleType, Step};
+use map::{Change, ClusterMap};
+use types::{Error, OsdId, Release, Result};
 
-use super::draft::Draft;
+use super::{draft::Draft, location};
 
 /// The root under which hosts of new OSDs are put. Ceph's name.
 pub(crate) const ROOT: &str = "default";
@@ -59,20 +59,13 @@ pub(crate) fn weight_of_bytes(bytes: u64) -> u32 {
     u32::try_from(bytes >> 24).unwrap_or(u32::MAX >> 1).max(WEIGHT_MIN)
 }
 
-/// The tree with this OSD below its host, below the root `default`. A host that lies elsewhere already stays there.
-pub(crate) fn with_osd(crush: &CrushMap, osd: OsdId, weight: u32, host: &str) -> Result<CrushMap> {
+/// The tree with this OSD below its host. A host that is below no bucket yet goes below `root`.
+pub(crate) fn with_osd(crush: &CrushMap, osd: OsdId, weight: u32, host: &str, root: &str) -> Result<CrushMap> {
     let mut changed = crush.clone();
-    if let Some(bucket) = crush.item_by_name(host) {
-        let is_host = crush.item_type(bucket) == crush.type_by_name("host");
-        if !is_host {
-            return Err(Error::invalid(format!("`{host}` already exists in the CRUSH hierarchy and is not a host")));
-        }
-        if crush.parent_of(bucket).is_some() {
-            changed.add_osd(device_of(osd), weight, &[("host", host)]).map_err(from_crush)?;
-            return Ok(changed);
-        }
-    }
-    changed.add_osd(device_of(osd), weight, &[("host", host), ("root", ROOT)]).map_err(from_crush)?;
+    let is_located = location::host_bucket(crush, host)?.is_some_and(|bucket| crush.parent_of(bucket).is_some());
+    let mut place = vec![("host", host)];
+    place.extend((!is_located).then_some(("root", root)));
+    changed.add_osd(device_of(osd), weight, &place).map_err(from_crush)?;
     Ok(changed)
 }
 
@@ -120,6 +113,11 @@ pub(crate) fn add_rule(
     let take = simple.steps.iter().copied().filter(|step| matches!(step, Step::Take { .. }));
     let steps = take.chain(choices).chain([Step::Emit]).collect();
     crush.add_rule(name, Rule { steps, rule_type, min_size: 1, ..simple.clone() }, None).map_err(from_crush)
+}
+
+/// The version of new multi-step retry rules: Ceph's, once all daemons compute it.
+pub(crate) fn new_msr_version(map: &ClusterMap) -> MsrVersion {
+    if map.daemons_support(Release::SEVENTH) { MsrVersion::Ceph } else { MsrVersion::Legacy }
 }
 
 /// The number of a bucket type such as `host`.

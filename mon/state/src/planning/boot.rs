@@ -169,6 +169,7 @@ fn plan_location(draft: &mut Draft, boot: &OsdBoot) -> Result<()> {
         return Ok(());
     }
     let weight = hierarchy::weight_of_bytes(boot.total_bytes);
-    let crush = hierarchy::with_osd(&draft.map().crush, boot.osd, weight, &boot.host)?;
+    let root = crate::model::location::default_root(draft.map());
+    let crush = hierarchy::with_osd(&draft.map().crush, boot.osd, weight, &boot.host, root)?;
     draft.change(Change::Crush(Arc::new(crush)))
 }

@@ -1,4 +1,4 @@
-//! Gives the CRUSH rules that ika provides enough tries for uneven weights (decision 0127).
+//! Gives the pools' CRUSH rules enough tries for uneven weights (decision 0127).
 //!
 //! CRUSH draws failure domains by weight until it has enough distinct ones, and gives up after 51 tries by default. If
 //! every PG needs a domain that is light, some PGs then lack a replica for good.
@@ -6,19 +6,22 @@
 //! Invariants
 //! 1. The tries of a rule only rise. That changes no PG whose OSDs CRUSH had all found.
 
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
-use crush::{CrushMap, Rule, Step};
-use map::{Change, ClusterMap, OsdState};
+use crush::{Rule, Step};
+use map::{ClusterMap, OsdState};
 use types::{Release, Result};
 
 use crate::model::{
     draft::Draft,
     entry::LogLevel,
-    hierarchy::{from_crush, osd_of},
+    hierarchy::{edit, from_crush, osd_of},
 };
 
-/// The rules of ika that choose one type of failure domain.
+/// The rules whose tries rise below gate 7. From that gate on, every rule that chooses one type is covered.
 const RULES: [&str; 6] =
     ["replicated_osd", "replicated_rule", "replicated_room", "erasure_osd", "erasure_host", "erasure_room"];
 /// With this many times the expected number of draws, about one PG in 20,000 lacks a replica.
@@ -95,31 +98,26 @@ fn raised_tries(map: &ClusterMap, rule: &Rule, size: u32) -> Option<i32> {
     i32::try_from(needed.next_power_of_two()).ok().filter(|_| needed > tries)
 }
 
-fn with_tries(crush: &CrushMap, id: u32, name: &str, mut rule: Rule, tries: i32) -> Result<CrushMap> {
-    rule.steps.retain(|step| !is_tries(step));
-    rule.steps.insert(0, Step::SetChooseTries(tries));
-    let mut changed = crush.clone();
-    changed.remove_rule(id).and_then(|()| changed.add_rule(name, rule, Some(id))).map_err(from_crush)?;
-    Ok(changed)
-}
-
 /// Raises the tries of each rule that has too few for its pools.
 pub(crate) fn plan(draft: &mut Draft) -> Result<()> {
     // With the oldest tunables, the tries also apply within each domain, so more of them would move PGs.
     if !draft.map().daemons_support(Release::FIFTH) || draft.map().crush.tunables().chooseleaf_descend_once == 0 {
         return Ok(());
     }
-    for name in RULES {
+    let mut sizes: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
+    for pool in draft.map().pools.values() {
+        sizes.entry(pool.crush_rule).or_default().insert(pool.size);
+    }
+    for (id, sizes) in sizes {
         let map = draft.map();
-        let Some(id) = map.crush.rule_by_name(name) else { continue };
-        let Some(rule) = map.crush.rule(id) else { continue };
-        let mut sizes: Vec<u32> =
-            map.pools.values().filter(|pool| pool.crush_rule == id).map(|pool| pool.size).collect();
-        sizes.sort_unstable();
-        sizes.dedup();
+        let name = map.crush.rule_name(id).unwrap_or_default().to_owned();
+        let is_covered = map.daemons_support(Release::SEVENTH) || RULES.contains(&name.as_str());
+        let Some(rule) = map.crush.rule(id).filter(|rule| is_covered && !rule.rule_type.is_msr()) else { continue };
         let Some(tries) = sizes.into_iter().filter_map(|size| raised_tries(map, rule, size)).max() else { continue };
-        let changed = with_tries(&map.crush, id, name, rule.clone(), tries)?;
-        draft.change(Change::Crush(Arc::new(changed)))?;
+        let mut rule = rule.clone();
+        rule.steps.retain(|step| !is_tries(step));
+        rule.steps.insert(0, Step::SetChooseTries(tries));
+        edit(draft, |crush| crush.replace_rule(id, rule).map_err(from_crush))?;
         draft
             .log(LogLevel::Info, format!("CRUSH rule `{name}` now has {tries} tries, to find enough OSDs for all PGs"));
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crush::{CrushMap, Mode, RuleType, Step};
+use crush::{CrushMap, Mode, MsrVersion, RuleType, Step};
 use map::{Change, ClusterMap, ERASURE_MATRIX, EXTENSION_VALUE_BYTES_MAX, ErasureLayout, STRIPE_UNIT_DEFAULT};
 use serde::{Deserialize, Serialize};
 use types::{Error, Release, Result, parse_size};
@@ -163,7 +163,7 @@ impl Profile {
     }
 
     /// Adds the rule that this profile describes.
-    pub fn create_rule(&self, crush: &mut CrushMap, name: &str) -> Result<u32> {
+    pub fn create_rule(&self, crush: &mut CrushMap, name: &str, version: MsrVersion) -> Result<u32> {
         let class = Some(self.value("crush-device-class")).filter(|class| !class.is_empty());
         let (root, domain) = (self.value("crush-root"), self.value(FAILURE_DOMAIN));
         let Some((domains, each)) = self.grouping()? else {
@@ -174,7 +174,10 @@ impl Profile {
             Step::ChooseMsr { count: domains.into(), type_id: hierarchy::type_by_name(crush, domain)? },
             Step::ChooseMsr { count: each.into(), type_id: 0 },
         ];
-        hierarchy::add_rule(crush, name, (root, class), RuleType::MSR_INDEP, choices)
+        let id = hierarchy::add_rule(crush, name, (root, class), RuleType::MSR_INDEP, choices)?;
+        let mut rule = crush.rule(id).expect("the rule was just added").clone();
+        rule.set_msr_version(version);
+        crush.replace_rule(id, rule).map(|()| id).map_err(from_crush)
     }
 
     /// Why the cluster cannot place all shards of this profile today, if it cannot.
@@ -183,7 +186,7 @@ impl Profile {
         if let Some(namesake) = crush.rule_by_name(name) {
             crush.remove_rule(namesake).ok()?;
         }
-        match self.create_rule(&mut crush, name) {
+        match self.create_rule(&mut crush, name, hierarchy::new_msr_version(map)) {
             Ok(rule) => {
                 availability::rule_defect(&ClusterMap { crush: crush.into(), ..map.clone() }, rule, shards as usize)
             }

@@ -12,9 +12,9 @@
 mod domains;
 mod erasure;
 mod goal;
+mod layout;
 mod reduction;
 mod replicas;
-mod rooms;
 pub(crate) mod weights;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -32,6 +32,7 @@ use crate::model::{
 
 pub(crate) use self::reduction::is_default_size_reduced;
 pub(crate) use erasure::moving_pools;
+pub(crate) use layout::{advise_location, place_new_pool};
 
 /// The pause between two plans is a second, and this much for each PG that a plan may have to map.
 const PAUSE_PER_PG: Duration = Duration::from_millis(2);
@@ -100,7 +101,7 @@ impl Planner {
             self.obstacle = replicas::plan(view, draft)?;
         }
         if draft.is_empty() {
-            rooms::plan_awaited_move(view, draft)?;
+            layout::plan_awaited_move(view, draft)?;
         }
         Ok(())
     }

@@ -42,7 +42,13 @@ impl SharedDevice {
     pub fn pool_at_risk<'m>(&self, map: &'m ClusterMap, rules: &mut Rules<'m>) -> Result<Option<&'m Pool>> {
         let mut completed: Option<CrushMap> = None;
         for osd in self.osds.iter().filter(|osd| !hierarchy::contains_osd(&map.crush, **osd)) {
-            completed = Some(hierarchy::with_osd(completed.as_ref().unwrap_or(&map.crush), *osd, 1, &self.host)?);
+            completed = Some(hierarchy::with_osd(
+                completed.as_ref().unwrap_or(&map.crush),
+                *osd,
+                1,
+                &self.host,
+                hierarchy::ROOT,
+            )?);
         }
         let mut own = completed.as_ref().map(Rules::new);
         let mut pools = map.pools.values().map(AsRef::as_ref);

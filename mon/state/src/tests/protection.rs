@@ -283,7 +283,7 @@ fn rules_get_more_tries_only_once_the_weights_are_uneven() {
     fleet.run("osd crush reweight-subtree a 0.002");
     fleet.settle();
     assert_eq!(first_step(&mut fleet, "replicated_rule"), json!({ "op": "set_choose_tries", "num": 512 }));
-    assert_eq!(first_step(&mut fleet, "own")["op"], "take");
+    assert_eq!(first_step(&mut fleet, "own"), json!({ "op": "set_choose_tries", "num": 512 }));
     fleet.run("osd pool set p crush_rule replicated_rule");
     assert_eq!(short_pgs(&fleet, &[]), 0);
 }

@@ -14,8 +14,8 @@ use crate::findings::concerns_one_item;
 
 /// Unless the option `osd_pool_default_size` is set.
 const SIZE_DEFAULT: u32 = 3;
-/// The goal `room` gives this size to the pools of a cluster with two rooms.
-const SIZE_IN_TWO_ROOMS: u32 = 4;
+/// A goal above the host gives this size to the pools of a cluster with two such domains.
+const SIZE_IN_TWO_DOMAINS: u32 = 4;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Redundancy {
@@ -52,7 +52,8 @@ impl Redundancy {
         // The planner may add a replica meanwhile, and the former size is then no choice of the operator.
         let (goal, before) = (stated_goal(cluster).await?, default_size(cluster).await?);
         let (map, after) = (cluster.refresh_map().await?, default_size(cluster).await?);
-        let is_chosen = |size| size != before && size != after && (goal, size) != (Some(Goal::Room), SIZE_IN_TWO_ROOMS);
+        let is_chosen =
+            |size| size != before && size != after && !(goal > Some(Goal::Host) && size == SIZE_IN_TWO_DOMAINS);
         let pools = map.pools.values().filter(|pool| pool.erasure().is_none() && is_chosen(pool.size));
         Ok(Self { goal, replicas: pools.map(|pool| (pool.name.clone(), pool.size)).collect() })
     }

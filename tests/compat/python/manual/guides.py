@@ -22,6 +22,7 @@ LONG = [
     "docs/operating/monitoring.md",
     "docs/operating/network.md",
     "docs/operating/planning.md",
+    "docs/operating/racks.md",
     "docs/operating/time.md",
     "docs/operating/troubleshooting.md",
     "docs/operating/two-rooms.md",

@@ -99,11 +99,19 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "auth join-token",
-        &[may("ttl", TEXT), may("monitor", Confirm), may("rejoin", TEXT), may("role", TEXT)],
+        &[
+            may("ttl", TEXT),
+            may("monitor", Confirm),
+            may("rejoin", TEXT),
+            may("role", TEXT),
+            may("location", TEXT),
+            may("create_location", Confirm),
+        ],
         write_secrets("auth"),
         DryRun::No,
         "Create a token for `ika join`, valid for a duration such as 15min (default: 1h); --rejoin admits a \
-         reinstalled host; --role limits it to roles such as osd or mgr,s3",
+         reinstalled host; --role limits it to roles such as osd or mgr,s3; --location puts its hosts in a \
+         location such as rack=r1",
         join_token::make,
     ),
     change(

@@ -60,7 +60,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     change(
         "protection set",
-        &[need("goal", Choice(&["auto", "none", "disk", "host", "room"])), may("erasure", Confirm)],
+        &[need("goal", Choice(protection::GOALS)), may("erasure", Confirm)],
         write("osd"),
         DryRun::Explained,
         "Set the largest failure that must lose no data, and move the data of managed pools accordingly; S3 data is \
@@ -96,7 +96,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "protection topology",
         &[],
         read("status"),
-        "Show the disk, host and room of each OSD, monitor and gateway",
+        "Show the disk, host and location of each OSD, monitor and gateway",
         protection::topology,
     ),
     query("version", &[], read("mon"), "Show the version of the leading monitor", releases::version),

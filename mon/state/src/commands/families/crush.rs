@@ -1,7 +1,7 @@
 //! Commands about the CRUSH map.
 
 use crate::commands::{
-    crush_classes, crush_places, crush_tree, crush_tunables, crush_weight_sets,
+    crush_classes, crush_places, crush_tree, crush_tunables, crush_weight_sets, location,
     table::{
         ArgumentKind::{Choice, Confirm, Decimal, Integer, Osd, Osds, Pool, Words},
         CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
@@ -52,6 +52,30 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::Placement,
         "Rename a CRUSH rule",
         crush_tree::rule_rename,
+    ),
+    change(
+        "osd crush rule set-msr-version",
+        &[need("name", TEXT), need("version", Integer { min: 1, max: 2 })],
+        write("osd"),
+        DryRun::Explained,
+        "Choose the algorithm of a multi-step retry rule, and keep complete PGs where they are; version 2 is Ceph's",
+        crush_tree::rule_set_msr_version,
+    ),
+    change(
+        location::ADD_HOST,
+        &[need("host", TEXT), may("location", TEXT), may("create_location", Confirm), may("preview", Confirm)],
+        write("osd"),
+        DryRun::No,
+        "Give a new host a location such as room=a,rack=r1; `ika join` runs this",
+        location::add_host,
+    ),
+    change(
+        "osd crush move-hosts",
+        &[need("location", TEXT), need("hosts", Words), may("create_location", Confirm)],
+        write("osd"),
+        DryRun::Explained,
+        "Move hosts to a location such as room=a,rack=r1, and move only the data that the pools' rules require",
+        location::move_hosts,
     ),
     change(
         "osd crush add-bucket",
@@ -203,7 +227,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::Placement,
         "Create a device class",
         crush_classes::create,
-    ),
+    )
+    .creates(),
     change(
         "osd crush class rm",
         &[need("class", TEXT)],
@@ -271,7 +296,8 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::Placement,
         "Create a weight set for a pool",
         crush_weight_sets::create,
-    ),
+    )
+    .creates(),
     change(
         "osd crush weight-set rm-compat",
         &[],

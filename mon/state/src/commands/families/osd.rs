@@ -3,7 +3,7 @@
 use map::ClusterFlags;
 
 use crate::commands::{
-    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump,
+    osd_df, osd_flags, osd_look, osd_new, osd_state, pg, pg_dump, primary_location,
     table::{
         ArgumentKind::{Choice, Decimal, Flag, Osd, Osds, Pg, Pool, Words},
         ArgumentSpec, CONFIRM, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
@@ -175,6 +175,29 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         DryRun::No,
         "Set how likely an OSD is to be chosen as primary, from 0 to 1",
         osd_state::primary_affinity,
+    ),
+    change(
+        "osd set-primary-location",
+        &[need("name", TEXT)],
+        write("osd"),
+        DryRun::No,
+        "Prefer the OSDs of a CRUSH bucket, such as the room of the clients, as primaries",
+        primary_location::set,
+    ),
+    query(
+        "osd get-primary-location",
+        &[],
+        read("osd"),
+        "Show the CRUSH bucket whose OSDs are preferred as primaries",
+        primary_location::get,
+    ),
+    change(
+        "osd rm-primary-location",
+        &[],
+        write("osd"),
+        DryRun::No,
+        "Spread the primaries over all OSDs again",
+        primary_location::remove,
     ),
     change("osd set", &[need("key", Flag)], write("osd"), DryRun::No, "Set a cluster-wide flag", osd_state::set_flag),
     change(

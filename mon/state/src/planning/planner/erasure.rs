@@ -40,13 +40,13 @@ fn code_for(domains: usize) -> Option<[u32; 2]> {
 fn domains_for(view: &View<'_>, hardware: &Hardware, goal: Goal) -> Result<(&'static str, usize)> {
     let count = |kind| (kind, failure_domain::domains(view.map, kind).len());
     match goal {
-        Goal::None => Err(Error::invalid("--erasure needs the goal disk, host or room")),
+        Goal::None => Err(Error::invalid("--erasure needs a goal such as disk, host or rack")),
         Goal::Disk if hardware.has_shared_disk || !shared_devices::groups(view)?.is_empty() => {
             Err(Error::invalid("some OSDs share a disk, which could then get several shards of an object"))
         }
         Goal::Disk => Ok(("osd", hardware.disks)),
         Goal::Host => Ok(count("host")),
-        Goal::Room => Ok(count("room")),
+        Goal::Above(level) => Ok(count(level.name())),
     }
 }
 

@@ -3,7 +3,10 @@
 use protection::Goal;
 use types::Result;
 
-use super::{domains, erasure, rooms};
+use super::{
+    domains, erasure,
+    layout::{self, Layout},
+};
 use crate::{
     model::draft::Draft,
     planning::{choose_tries, protection::Record, shared_devices, topology::hardware, view::View},
@@ -56,23 +59,25 @@ fn place_replicas(
             .extend((!pools.is_empty()).then(|| format!("failure domain {domain} for {}; {effect}", pools.join(", "))));
     };
     let same_size = "the replica count and the space in use stay";
-    let layout = (record.goal == Goal::Room).then(|| rooms::Layout::choose(view));
+    let layout = if let Goal::Above(level) = record.goal { Some((level, Layout::choose(view, level))) } else { None };
     match &layout {
-        Some(Ok(layout)) => {
-            note(layout.apply(view, draft)?, "room", &format!("each object has {} replicas", layout.size()))
+        Some((level, Ok(layout))) => {
+            note(layout.apply(view, draft)?, level.name(), &format!("each object has {} replicas", layout.size()))
         }
-        Some(Err(_)) => {}
-        None => note(rooms::leave(view, draft)?, "host", "each object has 3 replicas"),
+        Some((_, Err(_))) => {}
+        None => note(layout::leave(view, draft)?, "host", "each object has 3 replicas"),
     }
     if may_share_hosts {
         note(domains::narrow_managed(view, draft)?, "osd", same_size);
     } else if record.goal >= Goal::Host {
         note(domains::widen_now(view, draft)?, "host", same_size);
     }
-    if let Some(Err(cause)) = layout {
-        record.awaits_rooms = true;
-        lines.push(format!("the pools cannot move to separate rooms yet: {cause}"));
-        lines.push("they move to three rooms as soon as they can; for two rooms, repeat this command then".to_owned());
+    if let Some((level, Err(cause))) = layout {
+        record.awaits_move = true;
+        lines.push(format!("the pools cannot move to separate {level}s yet: {cause}"));
+        lines.push(format!(
+            "they move to three {level}s as soon as they can; for two {level}s, repeat this command then"
+        ));
     }
     if record.declines_hosts() && !may_share_hosts {
         lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());
