@@ -27,7 +27,9 @@ pub use crate::{
     },
     cluster::{
         floating_address::{floating_address, remove_floating_address, set_floating_address},
-        records::{Assignment, DaemonStatus, Device, FailoverStatus, Host, HostStatus, Request, list_hosts},
+        records::{
+            Assignment, DaemonStatus, Device, FailoverStatus, Host, HostStatus, Request, describe_domain, list_hosts,
+        },
         summary::Summary,
     },
     commands::{

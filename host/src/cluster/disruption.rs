@@ -24,16 +24,16 @@ const HOLD_MAX: Duration = Duration::from_secs(20);
 /// When another command removes a claim, counted on that command's clock.
 const ABANDONED_AFTER: Duration = Duration::from_secs(40);
 
-/// Waits until no other host is stopping and `obstacle` finds none, and then lets `send` change the host's request.
+/// Waits until no other host is stopping and `obstacle` finds none, and then lets `send` change the hosts' requests.
 pub(crate) async fn request_stop<T>(
     cluster: &Cluster,
-    host: &str,
+    hosts: &[&str],
     obstacle: impl AsyncFn() -> Result<Option<String>>,
     mut send: impl AsyncFnMut() -> Result<T>,
     say: Progress<'_>,
 ) -> Result<T> {
     let (mut first_seen, mut sent) = (BTreeMap::new(), None);
-    let any_obstacle = async || match other_stopping_host(cluster, host).await? {
+    let any_obstacle = async || match other_stopping_host(cluster, hosts).await? {
         Some(other) => Ok(Some(format!("host {other} is stopping daemons"))),
         None => obstacle().await,
     };
@@ -44,7 +44,7 @@ pub(crate) async fn request_stop<T>(
         }
         let claim = Uuid::from_random(random_bytes()?).to_string();
         let claimed = async {
-            if !acquire(cluster, &claim, host, &mut first_seen).await? {
+            if !acquire(cluster, &claim, &hosts.join(","), &mut first_seen).await? {
                 return Ok(Some("another command is about to stop daemons".to_owned()));
             }
             let cause = any_obstacle().await?;
@@ -85,7 +85,7 @@ async fn acquire(cluster: &Cluster, claim: &str, host: &str, first_seen: &mut BT
 }
 
 /// A host whose daemons were asked to stop, but which `ok-to-stop` still counts as running.
-async fn other_stopping_host(cluster: &Cluster, own: &str) -> Result<Option<String>> {
+async fn other_stopping_host(cluster: &Cluster, own: &[&str]) -> Result<Option<String>> {
     let (hosts, map, quorum) = (list_hosts(cluster).await?, cluster.refresh_map().await?, quorum_names(cluster).await?);
     let is_stopping = |host: &Host| {
         let serves = host.monitor(cluster).is_some_and(|name| quorum.contains(&name))
@@ -95,5 +95,5 @@ async fn other_stopping_host(cluster: &Cluster, own: &str) -> Result<Option<Stri
         });
         serves && (host.request.state == HostState::Maintenance || restarts)
     };
-    Ok(hosts.into_iter().find(|host| host.name != own && is_stopping(host)).map(|host| host.name))
+    Ok(hosts.into_iter().find(|host| !own.contains(&host.name.as_str()) && is_stopping(host)).map(|host| host.name))
 }

@@ -111,6 +111,30 @@ pub(crate) async fn load_host(cluster: &Cluster, name: &str) -> Result<Host> {
     Ok(decode_host(&cluster.list_records(&keys.each_ref().map(|key| &**key)).await?, name)?)
 }
 
+/// The host of this name, or else the managed hosts in the CRUSH bucket of this name, such as a rack.
+pub(crate) async fn load_hosts(cluster: &Cluster, name: &str) -> Result<Vec<Host>> {
+    let map = cluster.refresh_map().await?;
+    let is_above_host = |item: &i32| map.crush.item_type(*item) > map.crush.type_by_name("host");
+    let Some(bucket) = map.crush.item_by_name(name).filter(is_above_host) else {
+        return Ok(vec![load_host(cluster, name).await?]);
+    };
+    let mut hosts = list_hosts(cluster).await?;
+    // A host without OSDs has no bucket, so it may share its name with a rack.
+    if let Some(namesake) = hosts.iter().position(|host| host.name == name) {
+        return Ok(vec![hosts.swap_remove(namesake)]);
+    }
+    hosts.retain(|host| map.crush.item_by_name(&host.name).is_some_and(|own| map.crush.subtree_contains(bucket, own)));
+    anyhow::ensure!(!hosts.is_empty(), Error::not_found(format!("`{name}` holds no managed host")));
+    Ok(hosts)
+}
+
+/// A name that [`load_hosts`] takes, after its type: `host a` or `rack r1`.
+pub fn describe_domain(cluster: &Cluster, name: &str) -> String {
+    let map = cluster.map();
+    let kind = map.crush.item_by_name(name).and_then(|item| map.crush.type_name(map.crush.item_type(item)?));
+    format!("{} {name}", kind.unwrap_or("host"))
+}
+
 /// The managed hosts, by name. A host with an invalid record is logged and omitted, so that it cannot block the others.
 pub async fn list_hosts(cluster: &Cluster) -> Result<Vec<Host>> {
     let records = cluster.list_records(&HOST_KINDS.map(|kind| kind.pattern)).await?;

@@ -15,7 +15,7 @@ use crate::{
         drain::{Drain, check_capacity, check_placement_without},
         maintenance::{Obstacle, obstacle_to_stopping, set_noout, wait_until},
         quorum::quorum_is_in_map,
-        records::{HOST_KINDS, Host, Request, load_host, send_request},
+        records::{HOST_KINDS, Host, Request, describe_domain, load_host, load_hosts, send_request},
         shrinking,
     },
     daemons::{
@@ -57,42 +57,67 @@ async fn wait_for_daemons(cluster: &Cluster, name: &str, number: u64, say: Progr
     wait_until(say, obstacle).await
 }
 
-/// Stops a host's daemons, unless that would make data or the quorum unavailable. Its OSDs are not marked out.
+/// Stops the daemons of a host, or of all hosts in a CRUSH bucket, unless that would make data or the quorum
+/// unavailable. Their OSDs are not marked out.
 pub async fn enter_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
-    let host = load_host(cluster, name).await?;
-    check_state(name, &host.request, &[HostState::Active, HostState::Maintenance])?;
+    const STATES: [HostState; 2] = [HostState::Active, HostState::Maintenance];
+    let hosts = load_hosts(cluster, name).await?;
+    hosts.iter().try_for_each(|host| check_state(&host.name, &host.request, &STATES))?;
     let obstacle = async || {
-        if host.request.state == HostState::Maintenance {
+        if hosts.iter().all(|host| host.request.state == HostState::Maintenance) {
             return Ok(None);
         }
-        match obstacle_to_stopping(cluster, &host.monitors(cluster), &host.osds(cluster)).await? {
-            Some(Obstacle::Unsafe(cause)) => bail!(Error::exists(format!("host {name} cannot stop: {cause}"))),
+        let monitors: Vec<String> = hosts.iter().flat_map(|host| host.monitors(cluster)).collect();
+        match obstacle_to_stopping(cluster, &monitors, &osds_of(cluster, &hosts)).await? {
+            Some(Obstacle::Unsafe(cause)) => {
+                bail!(Error::exists(format!("{} cannot stop: {cause}", describe_domain(cluster, name))))
+            }
             Some(Obstacle::Unknown(cause)) => Ok(Some(cause)),
             None => Ok(None),
         }
     };
     let send = async || {
-        set_noout(cluster, &host, "osd set-group").await?;
-        set_state(cluster, name, [HostState::Active, HostState::Maintenance]).await
+        let mut numbers = Vec::new();
+        for host in &hosts {
+            set_noout(cluster, host, "osd set-group").await?;
+            numbers.push(set_state(cluster, &host.name, STATES).await?);
+        }
+        Ok(numbers)
     };
-    let number = request_stop(cluster, name, obstacle, send, say).await?;
-    wait_for_daemons(cluster, name, number, say).await
+    let names: Vec<&str> = hosts.iter().map(|host| host.name.as_str()).collect();
+    for (name, number) in names.iter().zip(request_stop(cluster, &names, obstacle, send, say).await?) {
+        wait_for_daemons(cluster, name, number, say).await?;
+    }
+    Ok(())
 }
 
-/// Starts a host's daemons again.
+fn osds_of(cluster: &Cluster, hosts: &[Host]) -> Vec<OsdId> {
+    hosts.iter().flat_map(|host| host.osds(cluster)).collect()
+}
+
+/// Starts the daemons of a host, or of all hosts in a CRUSH bucket, again.
 pub async fn exit_maintenance(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
-    let host = load_host(cluster, name).await?;
-    let number = set_state(cluster, name, [HostState::Maintenance, HostState::Active]).await?;
-    // First, so that an OSD whose disk did not return is marked out in the usual way.
-    set_noout(cluster, &host, "osd unset-group").await?;
-    wait_for_daemons(cluster, name, number, say).await
+    const STATES: [HostState; 2] = [HostState::Maintenance, HostState::Active];
+    let (hosts, mut numbers) = (load_hosts(cluster, name).await?, Vec::new());
+    hosts.iter().try_for_each(|host| check_state(&host.name, &host.request, &STATES))?;
+    for host in &hosts {
+        numbers.push(set_state(cluster, &host.name, STATES).await?);
+        // First, so that an OSD whose disk did not return is marked out in the usual way.
+        set_noout(cluster, host, "osd unset-group").await?;
+    }
+    for (host, number) in hosts.iter().zip(numbers) {
+        wait_for_daemons(cluster, &host.name, number, say).await?;
+    }
+    Ok(())
 }
 
-/// Moves a host's data and roles to other hosts. The host may be down.
+/// Moves the data and roles of a host, or of all hosts in a CRUSH bucket, to other hosts. They may be down.
 pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Result<()> {
-    let (host, map) = (load_host(cluster, name).await?, cluster.refresh_map().await?);
-    check_state(name, &host.request, &[HostState::Active, HostState::Draining])?;
-    let (osds, subject) = (host.osds(cluster), format!("host {name}"));
+    let (hosts, map) = (load_hosts(cluster, name).await?, cluster.refresh_map().await?);
+    hosts
+        .iter()
+        .try_for_each(|host| check_state(&host.name, &host.request, &[HostState::Active, HostState::Draining]))?;
+    let (osds, subject) = (osds_of(cluster, &hosts), describe_domain(cluster, name));
     let mut shrink = None;
     if !osds.is_empty() {
         shrink = shrinking::preview(cluster, &osds).await?;
@@ -117,17 +142,19 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         let weight = map.osds.get(osd).map(|state| state.weight_before_out.unwrap_or(state.weight));
         weight.filter(|weight| lowered.get(osd) != Some(&weight.0)).map_or(1.0, |weight| weight.as_fraction())
     };
-    send_request(cluster, name, |request| {
-        check_state(name, request, &[HostState::Active, HostState::Draining])?;
-        request.state = HostState::Draining;
-        for osd in &osds {
-            let Some(row) = usage.nodes.iter().find(|row| row.id == osd.0) else { continue };
-            request.record_before_drain(*osd, row.crush_weight.get(), reweight(osd), is_marked_out(osd));
-        }
-        Ok(())
-    })
-    .await?;
-    say(&format!("draining host {name}; `ika host undrain {name}` cancels"));
+    for host in &hosts {
+        send_request(cluster, &host.name, |request| {
+            check_state(&host.name, request, &[HostState::Active, HostState::Draining])?;
+            request.state = HostState::Draining;
+            for osd in &host.osds(cluster) {
+                let Some(row) = usage.nodes.iter().find(|row| row.id == osd.0) else { continue };
+                request.record_before_drain(*osd, row.crush_weight.get(), reweight(osd), is_marked_out(osd));
+            }
+            Ok(())
+        })
+        .await?;
+    }
+    say(&format!("draining {subject}; `ika host undrain {name}` cancels"));
     if shrink.is_some() {
         let changed = || Error::retry("the goal or the OSDs have changed meanwhile; repeat the command");
         let size = shrinking::apply(cluster, &osds).await?.ok_or_else(changed)?.size;
@@ -141,7 +168,10 @@ pub async fn drain_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Res
         };
         drain.begin(&mut Launcher::new(Path::new(""), &mut |_| {})).await?;
     }
-    wait_until(say, async || obstacle_to_removal(cluster, name).await).await
+    for host in &hosts {
+        wait_until(say, async || obstacle_to_removal(cluster, &host.name).await).await?;
+    }
+    Ok(())
 }
 
 async fn weights_lowered_by_monitors(cluster: &Cluster) -> Result<LoweredWeights> {
@@ -186,8 +216,20 @@ async fn obstacle_to_removal(cluster: &Cluster, name: &str) -> Result<Option<Str
 /// Cancels a drain: the OSDs get their weights back, and the host may receive roles again. An OSD that the operator had
 /// marked out before the drain stays out.
 pub async fn undrain_host(cluster: &Cluster, name: &str) -> Result<()> {
-    let host = load_host(cluster, name).await?;
-    check_state(name, &host.request, &[HostState::Draining])?;
+    let hosts = load_hosts(cluster, name).await?;
+    // An interrupted command has left some hosts of a bucket active.
+    let draining: Vec<&Host> = hosts.iter().filter(|host| host.request.state == HostState::Draining).collect();
+    if draining.is_empty() {
+        hosts.iter().try_for_each(|host| check_state(&host.name, &host.request, &[HostState::Draining]))?;
+    }
+    for host in draining {
+        undrain(cluster, host).await?;
+    }
+    Ok(())
+}
+
+async fn undrain(cluster: &Cluster, host: &Host) -> Result<()> {
+    let name = &host.name;
     for osd in host.osds(cluster) {
         let item = format!("osd.{osd}");
         let Some(weight) = host.request.weights.get(&item) else { continue };

@@ -13,8 +13,12 @@ use client::{
     records::{HOST_ASSIGNMENT, HOST_REQUEST, HOST_STATUS, MANAGED_CLUSTER},
 };
 use platform::random_bytes;
+use protection::Level;
 use telemetry::clock::boot_clock_now;
-use types::{ClusterId, Uuid};
+use types::{
+    ClusterId, Release, Uuid,
+    error_text::{Feature, lacks},
+};
 
 use super::role_changes::{give_up_other_roles, obtain_roles};
 use crate::{
@@ -46,7 +50,7 @@ use crate::{
     },
     system::{
         devices::{Survey, distinct},
-        monitor_commands::{REPLY_TIMEOUT, connect, query},
+        monitor_commands::{REPLY_TIMEOUT, connect, is_transient, query},
         port::check_free,
         space::check_osd_size,
     },
@@ -87,6 +91,10 @@ pub struct HostOptions {
     pub dashboard_port: Option<u16>,
     /// How the disks of new OSDs are set up.
     pub storage: StorageOptions,
+    /// The CRUSH buckets above a new host, such as `room=a,rack=r1`. By default they are those of the token, if any.
+    pub location: Option<String>,
+    /// Creates the buckets of `location` that do not exist. `ika init` always does.
+    pub create_location: bool,
     /// Runs the checks and changes nothing.
     pub dry_run: bool,
 }
@@ -134,6 +142,7 @@ pub async fn is_managed_join(options: &JoinOptions) -> Result<bool> {
 /// Creates a cluster with this host as its first. Returns `None` after a dry run.
 pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'_>) -> Result<Option<SetUp>> {
     let mut launcher = Launcher::new(&options.program, progress);
+    more.location.as_deref().map_or(Ok(()), check_location)?;
     let mut folder = match open_existing(&options, more, &mut launcher).await? {
         Some(folder) => folder,
         None if more.dry_run && options.data.join("ika.toml").exists() => return Ok(None),
@@ -166,6 +175,10 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
         Some(admin) => admin,
         None => connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?,
     };
+    if more.location.is_some() {
+        let more = HostOptions { create_location: true, ..more.clone() };
+        locate(&admin, folder.host_name(), &more, true, &mut launcher).await?;
+    }
     let mut set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     let reply: replies::auth::JoinToken = query(&admin, "auth join-token", &[("monitor", "true")]).await?;
     set_up.token = Some(reply.token);
@@ -175,6 +188,7 @@ pub async fn init(options: JoinOptions, more: &HostOptions, progress: Progress<'
 /// Adds this host to a cluster that `ika init` created. Returns `None` after a dry run.
 pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'_>) -> Result<Option<SetUp>> {
     let mut launcher = Launcher::new(&options.program, progress);
+    let was_member = options.data.join("ika.toml").exists();
     let mut folder = match open_existing(&options, more, &mut launcher).await? {
         Some(folder) => folder,
         None if more.dry_run && options.data.join("ika.toml").exists() => return Ok(None),
@@ -193,6 +207,8 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
             {
                 bail!(client::Error::denied(format!("this host ran mon.{name}, so its token needs --monitor")));
             }
+            // Before the directory exists: a repeated join no longer uses the token, which may carry the location.
+            locate(&cluster, &options.host, more, false, &mut launcher).await?;
             if more.dry_run {
                 return Ok(None);
             }
@@ -221,6 +237,13 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
         }
     }
     start_monitors(&mut folder, &mut launcher, 0).await?;
+    if was_member && more.location.is_some() {
+        // The host's OSDs start without a quorum.
+        match connect_as_host(&folder, REPLY_TIMEOUT).await {
+            Ok(cluster) => locate(&cluster, folder.host_name(), more, true, &mut launcher).await?,
+            Err(error) => launcher.say(&format!("warning: cannot check --location: {error}")),
+        }
+    }
     let set_up = start_host(folder, options.clone(), &more.storage, &mut launcher).await?;
     if (more.roles.is_some() || more.automatic_roles)
         && let Err(error) = give_up_other_roles(&Folder::snapshot(&set_up.directory)?).await
@@ -228,6 +251,50 @@ pub async fn join(options: JoinOptions, more: &HostOptions, progress: Progress<'
         launcher.say(&format!("warning: host {} may still run its former roles: {error:#}", set_up.host));
     }
     Ok(Some(set_up))
+}
+
+/// Refuses a location that a new cluster's monitors would refuse, before that cluster is created.
+fn check_location(location: &str) -> Result<()> {
+    let (mut types, mut names) = (BTreeSet::new(), BTreeSet::new());
+    let is_valid = |(kind, name)| {
+        Level::by_name(kind) > Some(Level::Host)
+            && check_host_name(name).is_ok()
+            && types.insert(kind)
+            && names.insert(name)
+    };
+    let pairs: Option<Vec<_>> = location.split(',').map(|pair| pair.trim().split_once('=')).collect();
+    ensure!(
+        pairs.is_some_and(|pairs| pairs.into_iter().all(is_valid)),
+        "invalid --location `{location}`: expected TYPE=NAME pairs of distinct types above host, such as room=a,rack=r1"
+    );
+    Ok(())
+}
+
+/// Gives a host its location before its OSDs start, and shows the monitors' warning if it needs one and has none.
+async fn locate(
+    cluster: &Cluster,
+    host: &str,
+    more: &HostOptions,
+    is_member: bool,
+    launcher: &mut Launcher<'_>,
+) -> Result<()> {
+    if more.location.is_none() && !cluster.map().daemons_support(Release::SEVENTH) {
+        return Ok(());
+    }
+    let mut words = vec!["osd", "crush", "add-host", host];
+    words.extend(more.location.as_deref());
+    words.extend(more.create_location.then_some("--create-location"));
+    words.extend(more.dry_run.then_some("--preview"));
+    match cluster.command_line(&words, Vec::new()).await {
+        Ok(reply) if reply.status.is_empty() => {}
+        Ok(reply) => launcher.say(&reply.status),
+        // A repeated command must start the daemons, also after the operator has moved the host.
+        Err(error) if is_member && error.kind == ErrorKind::Exists => launcher.say(&format!("warning: {error}")),
+        // Monitors that lack the command issue no token with a location.
+        Err(error) if more.location.is_none() && lacks(&error, Feature::Command) => {}
+        Err(error) => return Err(error).context("set the host's location"),
+    }
+    Ok(())
 }
 
 /// Only a host that may run a monitor fetches the cluster key.
@@ -398,8 +465,13 @@ async fn start_host(
     drop(folder);
     if launcher.report.failed.is_empty() {
         launcher.say("waiting for the host's roles");
-        if let Err(error) = wait_for_roles(&Folder::snapshot(&directory)?, launcher).await {
-            launcher.fail(Daemon::agent().name, error);
+        match wait_for_roles(&Folder::snapshot(&directory)?, launcher).await {
+            // The host has joined, and its agent starts the roles when the busy monitors have assigned them.
+            Err(error) if is_transient(&error) && running_daemons(&directory).contains_key(&Daemon::agent().name) => {
+                launcher.say(&format!("warning: {error:#}; `ika host ls` shows when the host's roles have started"));
+            }
+            Err(error) => launcher.fail(Daemon::agent().name, error),
+            Ok(()) => {}
         }
     }
     let folder = Folder::snapshot(&directory)?;
@@ -450,8 +522,10 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
                 false => folder.log_path(&Daemon::agent().name).display().to_string(),
             };
             let Some(missing) = missing else {
-                bail!("no roles were assigned; see the agent's log on the leading monitor's host")
+                let cause = "no roles were assigned yet (the agent on the leading monitor's host assigns them)";
+                bail!(client::Error::retry(cause))
             };
+            ensure!(!missing.is_empty(), client::Error::retry(format!("the agent has not reported yet (see {log})")));
             bail!(
                 "did not start {}; see {log}",
                 missing.iter().map(HostRole::to_string).collect::<Vec<_>>().join(", ")
@@ -463,6 +537,14 @@ async fn wait_for_roles(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_location_of_a_first_host_is_checked_before_the_cluster_exists() {
+        assert!(check_location("rack=r1").is_ok() && check_location("room=a, rack=r1").is_ok());
+        for invalid in ["", "r1", "rack=", "shelf=s", "host=a", "rack=a,rack=b", "room=a,rack=a", "rack=r 1"] {
+            assert!(check_location(invalid).is_err(), "{invalid}");
+        }
+    }
 
     #[test]
     fn only_options_that_differ_from_the_stored_ones_are_reported() {

@@ -1,13 +1,20 @@
 //! `ika upgrade`: restarts the daemons that run an earlier program than the one installed on their host.
 //!
-//! The order is monitors, managers, OSDs, metadata servers and gateways, one host at a time. Progress is derived from
-//! the running processes, so repeating the command continues, and installing the earlier program again goes back.
+//! The order is monitors, managers, OSDs, metadata servers and gateways, one host at a time. After the first host, the
+//! OSDs of a whole rack or room restart together where the pools allow that. Progress is derived from the running
+//! processes, so repeating the command continues, and installing the earlier program again goes back.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
-use client::{Cluster, Error, records::UPGRADE_PAUSED};
+use client::{Cluster, Error, PublishedMap, records::UPGRADE_PAUSED};
+use protection::Level;
 use serde::Serialize;
+use telemetry::clock::boot_clock_now;
 use types::{Epoch, OsdId};
 
 use crate::{
@@ -45,6 +52,11 @@ impl Step {
 
     fn osds(&self) -> Vec<OsdId> {
         self.ids("osd.").filter_map(|id| id.parse().ok()).map(OsdId).collect()
+    }
+
+    /// The daemons of several hosts, to check whether they can stop together.
+    fn merged(steps: &[&Self]) -> Self {
+        Self { host: String::new(), daemons: steps.iter().flat_map(|step| step.daemons.clone()).collect() }
     }
 
     fn describe(&self) -> String {
@@ -131,30 +143,98 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
     if hosts.is_empty() {
         bail!(Error::not_found("the cluster has no managed hosts; pass --data DIR on each host"));
     }
-    // A current report from each host shows what is installed there.
-    for host in hosts.iter().filter(|host| host.request.state == HostState::Active) {
-        let number = request_restart(cluster, &host.name, &BTreeMap::new()).await?;
+    let dead = await_reports(cluster, &hosts, say).await?;
+    let (mut restarted, mut has_restarted_osds) = (0, false);
+    loop {
+        let mut steps = steps_of(&list_hosts(cluster).await?);
+        steps.retain(|step| !dead.contains(&step.host));
+        let Some(first) = steps.first() else { break };
+        let mut group = vec![first];
+        if has_restarted_osds && !accept_downtime && !first.osds().is_empty() {
+            wait_until(say, async || obstacle_to_step(cluster, first, false).await).await?;
+            for domain in domains_of(&cluster.map(), &steps) {
+                if obstacle_to_step(cluster, &Step::merged(&domain), false).await.is_ok_and(|cause| cause.is_none()) {
+                    group = domain;
+                    break;
+                }
+            }
+        }
+        restart(cluster, &group, accept_downtime, say).await?;
+        restarted += group.iter().map(|step| step.daemons.len()).sum::<usize>();
+        has_restarted_osds |= !first.osds().is_empty();
+    }
+    for host in dead {
+        say(&format!(
+            "warning: host {host} was not upgraded; once `ika osd require-osd-release` has raised the gate, its daemons \
+             start only with the new package"
+        ));
+    }
+    Ok(restarted)
+}
+
+/// How long an agent may take to report before a host without a running OSD or monitor counts as dead.
+const DEAD_AFTER: Duration = Duration::from_secs(20);
+
+/// Waits for a current report from each host, which shows what is installed there. Returns the hosts that are dead.
+async fn await_reports(cluster: &Cluster, hosts: &[Host], say: Progress<'_>) -> Result<BTreeSet<String>> {
+    let (mut requests, mut dead) = (Vec::new(), BTreeSet::new());
+    for host in hosts.iter().filter(|host| host.request.state.runs_daemons()) {
+        requests.push((&host.name, request_restart(cluster, &host.name, &BTreeMap::new()).await?));
+    }
+    let deadline = boot_clock_now() + DEAD_AFTER;
+    for (name, number) in requests {
         let obstacle = async || {
-            let status = load_host(cluster, &host.name).await?.status;
-            if status.request < number {
-                return Ok(Some(format!("the agent of host {} has not reported", host.name)));
+            let host = load_host(cluster, name).await?;
+            if host.status.request < number {
+                let (map, quorum) = (cluster.refresh_map().await?, quorum_names(cluster).await?);
+                let serves = host.osds(cluster).into_iter().any(|osd| map.is_up(osd))
+                    || host.monitors(cluster).iter().any(|monitor| quorum.contains(monitor));
+                if serves || boot_clock_now() < deadline {
+                    return Ok(Some(format!("the agent of host {name} has not reported")));
+                }
+                dead.insert(name.clone());
+                return Ok(None);
             }
             // An earlier attempt may have left a daemon that cannot start. `osd ok-to-stop` covers the OSDs.
-            let stopped =
-                status.daemons.into_iter().find(|(name, daemon)| daemon.pid.is_none() && !name.starts_with("osd."));
+            let mut daemons = host.status.daemons.into_iter().filter(|_| host.request.state == HostState::Active);
+            let stopped = daemons.find(|(name, daemon)| daemon.pid.is_none() && !name.starts_with("osd."));
             Ok(stopped.map(|(name, _)| format!("{name} is not running")))
         };
         wait_until(say, obstacle).await?;
+        if dead.contains(name) {
+            say(&format!("skipping host {name}, which is down"));
+        }
     }
-    let mut restarted = 0;
-    while let Some(step) = steps_of(&list_hosts(cluster).await?).into_iter().next() {
-        let obstacle = async || obstacle_to_step(cluster, &step, accept_downtime).await;
-        let send = async || {
-            let before = cluster.refresh_map().await?.epoch;
-            request_restart(cluster, &step.host, &step.daemons).await.map(|_| before)
-        };
-        let before = request_stop(cluster, &step.host, obstacle, send, say).await?;
-        say(&format!("restarting {}", step.describe()));
+    Ok(dead)
+}
+
+/// For each CRUSH bucket above the first step's host, from the largest down, the OSD steps of its hosts.
+fn domains_of<'s>(map: &PublishedMap, steps: &'s [Step]) -> Vec<Vec<&'s Step>> {
+    let location = |step: &Step| map.crush.item_by_name(&step.host).map(|host| map.crush.location_of(host));
+    let located: Vec<_> =
+        steps.iter().filter(|step| !step.osds().is_empty()).map(|step| (step, location(step))).collect();
+    let buckets = steps.first().and_then(location).unwrap_or_default();
+    let members = |bucket| {
+        let inside = located.iter().filter(|(_, above)| above.as_ref().is_some_and(|above| above.contains(bucket)));
+        inside.map(|(step, _)| *step).collect()
+    };
+    buckets.iter().rev().filter(|(kind, _)| Level::by_name(kind).is_some()).map(members).collect()
+}
+
+/// Restarts the daemons of some steps together, and waits until they serve.
+async fn restart(cluster: &Cluster, group: &[&Step], accept_downtime: bool, say: Progress<'_>) -> Result<()> {
+    let (all, hosts) = (Step::merged(group), group.iter().map(|step| step.host.as_str()).collect::<Vec<_>>());
+    let obstacle = async || obstacle_to_step(cluster, &all, accept_downtime).await;
+    let send = async || {
+        let before = cluster.refresh_map().await?.epoch;
+        for step in group {
+            request_restart(cluster, &step.host, &step.daemons).await?;
+        }
+        Ok(before)
+    };
+    let before = request_stop(cluster, &hosts, obstacle, send, say).await?;
+    group.iter().for_each(|step| say(&format!("restarting {}", step.describe())));
+    for step in group {
         // A daemon that fails soon after its start must stop the upgrade, so the new process has to last.
         let (mut last, mut unchanged) = (BTreeMap::new(), 0);
         let obstacle = async || {
@@ -165,12 +245,11 @@ pub async fn upgrade(cluster: &Cluster, accept_downtime: bool, say: Progress<'_>
             if unchanged < STABLE_POLLS || last.values().any(|daemon| daemon.pid.is_none() || daemon.outdated) {
                 return Ok(Some(format!("the new processes of {} are starting", step.describe())));
             }
-            obstacle_to_serving(cluster, &step, before).await
+            obstacle_to_serving(cluster, step, before).await
         };
         wait_until(say, obstacle).await?;
-        restarted += step.daemons.len();
     }
-    Ok(restarted)
+    Ok(())
 }
 
 /// Polls, half a second apart, for which a new process must last: longer than an agent takes to report its exit.

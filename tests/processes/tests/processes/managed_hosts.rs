@@ -17,6 +17,7 @@ use tests_daemons::{Hosts, PATIENCE, Processes, eventually, program, temporary_f
 
 mod failures;
 mod networks;
+mod racks;
 mod rooms;
 
 struct Fleet {
