@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use types::{LogVersion, OsdId, Release, Transaction, simulation::SituationBug};
 use wire::{PgInfo, PgLogSlice};
 
-use super::{Choice, PeeringHandler, Stage};
+use super::{Choice, PeeringHandler, Stage, authority::newest_activation};
 use crate::{Fullness, PeerId, metadata::Metadata, missing::newest_common, outbox::Pending, peer::Peers, view::View};
 
 /// Whether the operator has marked the OSD lost since this replica was last activated.
@@ -89,7 +89,7 @@ impl PeeringHandler<'_> {
     /// Chooses the authoritative log. If the usual choice ends below a commit floor, its disk was rolled back and has
     /// accepted no write since, so the replicas that reach the floor decide.
     pub(super) fn choose_log(&self, mut infos: Vec<(PeerId, &PgInfo)>) -> Choice {
-        let usual = self.backend.choose_log(&infos, self.view.me);
+        let usual = self.backend.choose_log(&self.preferring_running_shards(&infos), self.view.me);
         let floor = infos.iter().filter_map(|(peer, info)| protected_floor(self.view, peer.osd, info)).max();
         infos.retain(|(_, info)| Some(info.last_update) >= floor);
         match usual {
@@ -98,6 +98,20 @@ impl PeeringHandler<'_> {
             }
             usual => usual,
         }
+    }
+
+    /// Leaves out the shards of restarted OSDs if k others have kept running, as if those had peered before the restart.
+    /// A restarted shard may lack the last acknowledged writes, which no commit floor covers yet.
+    fn preferring_running_shards<'i>(&self, infos: &[(PeerId, &'i PgInfo)]) -> Vec<(PeerId, &'i PgInfo)> {
+        let Some(erasure) = self.backend.erasure() else { return infos.to_vec() };
+        let started = newest_activation(infos.iter().map(|(_, info)| *info));
+        let has_kept_running = |(peer, info): &(PeerId, &PgInfo)| {
+            let is_same_process = self.view.map.osds.get(&peer.osd).is_some_and(|state| state.up_from <= started);
+            is_same_process && info.is_whole() && info.last_epoch_started >= started
+        };
+        let running = Vec::from_iter(infos.iter().copied().filter(has_kept_running));
+        let shards = BTreeSet::from_iter(running.iter().map(|(peer, _)| peer.shard));
+        if shards.len() >= erasure.layout().data_shards() { running } else { infos.to_vec() }
     }
 
     /// Stops peering if a member has diverged from the local log, which is authoritative. Returns whether it did.

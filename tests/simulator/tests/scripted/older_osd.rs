@@ -283,6 +283,29 @@ fn the_last_write_survives_a_restored_shard_that_starts_last() {
     }
 }
 
+/// No commit floor covers the write, and the OSD is back before the others have peered without it.
+#[test]
+fn the_last_write_survives_a_restored_shard_that_restarts_at_once() {
+    for (parity_shards, position) in [(1, 0), (1, 1), (1, 2), (2, 0), (2, 3)] {
+        let mut script = Script::erasure(2, parity_shards);
+        let (acting, next) = (script.acting(), (position + 1) % 3);
+        let restored = acting[position];
+        script.write("object", "old");
+        let copy = script.copy_osd(restored);
+        script.write("object", "new");
+        script.drop_messages(|_, _| true);
+        let before = script.stored_shard_info(acting[next], next).unwrap();
+        script.kill(restored);
+        script.restore_osd(restored, &copy);
+        script.restart(restored);
+        let after = script.stored_shard_info(acting[next], next).unwrap();
+        assert_eq!(after.last_epoch_started, before.last_epoch_started);
+        script.drop_messages(|_, _| false);
+        script.wait_until_healed();
+        assert_eq!(script.read("object"), Ok("new".into()), "shard {position} of 2+{parity_shards}");
+    }
+}
+
 /// One PG proves the rollback. The other has only a write that no commit floor covers, and serves without it. After a
 /// mere power loss, that PG discards a write too.
 #[test]
