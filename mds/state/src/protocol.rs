@@ -386,7 +386,7 @@ pub enum Outcome {
 /// A snapshot of a volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotInfo {
-    /// Increases with each snapshot of the volume, by a random amount. Never reused.
+    /// Counts the volume's snapshots from one, with gaps while an NFS server exports the volume. Never reused.
     pub number: u64,
     pub name: String,
     pub created: Timestamp,

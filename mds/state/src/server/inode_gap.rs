@@ -2,7 +2,7 @@
 //! (decision 0751).
 //!
 //! Mounts and NFS clients name a file by these numbers alone. An MDS cannot tell such a return from a restart, so it
-//! skips a random count of numbers before the first inode, and before each snapshot.
+//! skips a random count of numbers before the first inode, and before each snapshot of a volume that NFS serves.
 
 use super::Server;
 use crate::{INO_BITS, Ino, Timestamp, protocol::Claim};
@@ -39,14 +39,17 @@ impl Server {
         if self.inode_gap.is_due && next < GAPS_END { next + self.inode_gap.length } else { next }
     }
 
-    /// The number of the next snapshot. It depends on the time, which differs even after a return with the memory.
+    /// The number of the next snapshot. Its gap depends on the time, which differs even after a return with the memory.
     pub(super) fn unused_snapshot_number(&self) -> u64 {
+        // Only a file server, whose locks wait for a successor, gives out handles that outlast its session.
+        if self.inode_gap.length == 0 || !self.sessions.iter().any(|(_, session)| session.retains_locks()) {
+            return self.volume.newest_snapshot + 1;
+        }
         let Timestamp { seconds, nanoseconds } = self.now.wall;
         let time = (seconds.cast_unsigned() << u32::BITS) ^ u64::from(nanoseconds);
         // Fibonacci hashing: the highest bits of the product depend on all bits of the input.
         let mixed = (time ^ self.inode_gap.length).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let gap = if self.inode_gap.length == 0 { 0 } else { mixed >> (u64::BITS - SNAPSHOT_GAP_BITS) };
-        self.volume.newest_snapshot + 1 + gap
+        self.volume.newest_snapshot + 1 + (mixed >> (u64::BITS - SNAPSHOT_GAP_BITS))
     }
 
     /// Records that the numbers below `end` are in use.

@@ -240,6 +240,8 @@ fn a_handle_in_a_lost_snapshot_names_no_later_snapshot() {
         volume.server.skip_inode_numbers_by(1000);
         volume.wait(seconds);
         volume.connect(1);
+        assert_eq!(done(&mut volume, 1, Operation::CreateSnapshot("without NFS".into())), 1);
+        identify(&mut volume, 2, "nfs");
         let numbers = ["one", "two"].map(|name| done(&mut volume, 1, Operation::CreateSnapshot(name.into())));
         (volume, numbers)
     };
