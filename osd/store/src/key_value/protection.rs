@@ -260,7 +260,7 @@ impl Files {
     fn undo_cut(&self) -> io::Result<()> {
         let current = fs::read_to_string(self.directory.join("CURRENT")).unwrap_or_default();
         let name = current.trim_end();
-        if !name.starts_with(MANIFEST_PREFIX) {
+        if name.strip_prefix(MANIFEST_PREFIX).is_none_or(|number| number.parse::<u64>().is_err()) {
             return Ok(());
         }
         ignore_missing(fs::rename(self.directory.join(format!("{UNCUT_PREFIX}{name}")), self.directory.join(name)))
