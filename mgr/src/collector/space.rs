@@ -8,8 +8,8 @@ use wire::{IoCounters, PgSpace, SpaceReport};
 
 use super::Collector;
 
-/// A report is computed anew after one second for each so many PGs. The monitors get it four times less often.
-const PGS_PER_SECOND: u64 = 16_000;
+/// A report is computed anew after one second for each so many PGs. The monitors get every second one.
+const PGS_PER_SECOND: u64 = 8000;
 
 impl Collector {
     pub(crate) fn note_space(&mut self, osd: OsdId, mut report: SpaceReport) {

@@ -5,7 +5,7 @@ use tokio::runtime::Runtime;
 
 use crate::{
     contract::Contract,
-    crowd, disk, following, idle, map_changes, monitors, old_server,
+    control_plane, crowd, disk, following, idle, map_changes, monitors, old_server,
     options::Options,
     pauses, placement, quality, recovery, scaling,
     suite::{self, Suite},
@@ -73,7 +73,7 @@ const TIMED: &str = "seconds rounds quick compare";
 const SUSTAINED: &str = "seconds rounds quick compare sustained-mib";
 
 #[rustfmt::skip]
-static COMMANDS: [Command; 25] = [
+static COMMANDS: [Command; 26] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib sustained-mib",
         Run::Suites(&[
             table::CLUSTER, table::SERVER, table::ERASURE_HOST, table::NETWORK, table::GROWTH,
@@ -134,6 +134,10 @@ static COMMANDS: [Command; 25] = [
     command("monitors", "", Run::Alone(|options| Runtime::new()?.block_on(monitors::run(options.parse_arguments()?))),
         "Measure monitor commands per second, the spread of a new map to 10,000 subscribers, or an idle cluster")
         .with("[commands|subscribers|idle] [SECONDS]").in_process(),
+    command("control-plane", "",
+        Run::Alone(|options| Runtime::new()?.block_on(control_plane::run(options.parse_arguments()?))),
+        "Measure three monitors and a manager with stand-ins for many OSDs: when idle, and when a rack fails")
+        .with("[HOSTS] [SECONDS] [PACE]").in_process(),
     command("map-changes", "rounds osds", Run::Alone(map_changes::run),
         "Measure the time to apply map increments, by the number of OSDs").three_rounds(5).in_process(),
     command("placement", "", Run::Alone(|_| placement::run().and_then(|()| following::run())),

@@ -9,6 +9,7 @@
 mod ceph_cluster;
 mod commands;
 mod contract;
+mod control_plane;
 mod crowd;
 mod crushtool;
 mod device;
