@@ -55,7 +55,8 @@ def near_reads(world: World) -> None:
     with world.paused():
         for host in cluster.osd_hosts:
             before = host.received_bytes()
-            cluster.run(f"object -p everywhere get large {target}", host)
+            # Only the first host has the administrator's key.
+            system(*host.prefix, *cluster.words(f"object -p everywhere get large {target}"))
             share = (host.received_bytes() - before) / len(body)
             expect(target.read_bytes() == body, f"{host} has read other data")
             expect(share < 0.15, f"{host} has received {share:.0%} of the object over the network")
@@ -70,12 +71,12 @@ def changed_address(world: World) -> None:
         world.say(f"{host} gets the address {lease} instead of {host.address}")
         system("ip", "route", "add", lease, "dev", host.name)
         system(*host.prefix, "ip", "address", "add", lease, "dev", "eth0")
-        system(*host.prefix, "ip", "address", "del", host.address, "dev", "eth0")
+        system(*host.prefix, "ip", "address", "del", f"{host.address}/32", "dev", "eth0")
         began = time.monotonic()
         world.health.wait_for("HOST_ADDRESS_LOST", host.name, host.address, "ika host set-address", seconds=90)
         world.say(f"health has named the address after {time.monotonic() - began:.0f} s")
         world.expect_settled_map(20)
         system(*host.prefix, "ip", "address", "add", host.address, "dev", "eth0")
-        system(*host.prefix, "ip", "address", "del", lease, "dev", "eth0")
+        system(*host.prefix, "ip", "address", "del", f"{lease}/32", "dev", "eth0")
         system("ip", "route", "del", lease, "dev", host.name)
         until("the OSD is up again", lambda: len(cluster.up_osds()) == len(cluster.osd_hosts))
