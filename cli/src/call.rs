@@ -7,8 +7,7 @@ use replies::commands::find;
 use tokio::{sync::OnceCell, time::timeout};
 
 use crate::{
-    ArgumentCheck, CommandLine, CommandTree, Console, HostSettings, arguments::WordOptions,
-    connection::ceph::CephOptions, monitor, offline, quorum, rows,
+    ArgumentCheck, CommandTree, Console, HostSettings, arguments::WordOptions, monitor, offline, quorum, rows,
 };
 
 /// How long a command that this program does not know waits for monitors that might know it.
@@ -30,18 +29,14 @@ pub(crate) struct Call<'a> {
     pub words: Vec<&'a str>,
     pub console: Console,
     row: Option<&'static rows::Row>,
-    ceph: CephOptions,
-    /// A connection with Ceph's configuration has no `ika.toml`.
-    connected: OnceCell<(Option<Config>, Cluster)>,
+    connected: OnceCell<(Config, Cluster)>,
 }
 
 impl<'a> Call<'a> {
-    pub fn new(program: Program<'a>, options: WordOptions, line: &'a CommandLine) -> Self {
-        let mut ceph = CephOptions::default();
-        ceph.follows_environment = line.has_ceph_name();
-        let words: Vec<&str> = line.words.words.iter().map(String::as_str).collect();
+    pub fn new(program: Program<'a>, options: WordOptions, words: &'a [String]) -> Self {
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let (console, row) = (options.connection.console(), find(rows::all(), |row| row.words, &words));
-        Self { program, options, words, console, row, ceph, connected: OnceCell::new() }
+        Self { program, options, words, console, row, connected: OnceCell::new() }
     }
 
     pub async fn run(&self) -> Result<ExitCode> {
@@ -52,7 +47,7 @@ impl<'a> Call<'a> {
                 None => monitor::forward(self).await,
             }
         };
-        let config = || self.connected.get().and_then(|(config, _)| config.as_ref());
+        let config = || self.connected.get().map(|(config, _)| config);
         quorum::unless_lost(config, self.options.connection.timeout, work).await
     }
 
@@ -78,11 +73,8 @@ impl<'a> Call<'a> {
 
     async fn connect(&self) -> Result<&Cluster> {
         let connect = async || {
-            if self.ceph.follows_environment {
-                return Ok((None, self.ceph.connect_for_objects(&self.options.connection).await?));
-            }
             let config = self.options.connection.load_config()?;
-            self.options.connection.connect_to(&config).await.map(|cluster| (Some(config), cluster))
+            self.options.connection.connect_to(&config).await.map(|cluster| (config, cluster))
         };
         Ok(&self.connected.get_or_try_init(connect).await?.1)
     }

@@ -23,6 +23,7 @@ use crate::{
     console::Console,
     figures,
     files::{CHUNK_BYTES, Sink},
+    placement_group::{list_inconsistent, list_inconsistent_pgs},
     progress::{Progress, Unit},
 };
 use transfer::Form;
@@ -35,6 +36,10 @@ pub(crate) async fn carry_out(cluster: &Cluster, arguments: ObjectArguments, con
     match &arguments.command {
         ObjectCommand::Lspools => return pools::list(cluster, console),
         ObjectCommand::Df => return pools::df(cluster, arguments.pool.as_deref(), console).await,
+        ObjectCommand::ListInconsistentPg { pool_name } => {
+            return list_inconsistent_pgs(cluster, pool_name, console).await;
+        }
+        ObjectCommand::ListInconsistentObj { pgid } => return list_inconsistent(cluster, *pgid, console).await,
         ObjectCommand::Purge { pool_name, really, force } => {
             let pool = cluster.pool(pool_name).await?;
             if !really {

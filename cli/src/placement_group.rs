@@ -2,17 +2,19 @@
 //! placement group's primary.
 
 use client::{
-    Error, InconsistencyFlags, InconsistentObject, InconsistentObjects, RecoveryRequest, Result, ScrubRequest,
+    Cluster, Error, InconsistencyFlags, InconsistentObject, InconsistentObjects, RecoveryRequest, Result, ScrubRequest,
     UnfoundAction,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use types::{ObjectId, OsdId, PgId, SnapshotId};
 
-use crate::{affected::causes, call::Call};
+use crate::{Console, affected::causes, call::Call};
 
 /// Placement groups that are asked at once.
 const GROUPS_AT_ONCE: usize = 8;
+pub(crate) const LIST_PGS: &str = "List the PGs of a pool in which scrubbing found inconsistencies";
+pub(crate) const LIST_OBJECTS: &str = "List the inconsistent objects of a PG";
 
 fn name_of(order: ScrubRequest) -> &'static str {
     match order {
@@ -72,9 +74,8 @@ pub(crate) async fn query(call: &Call<'_>) -> Result<()> {
 }
 
 /// Clones are listed with the objects.
-pub(crate) async fn list_inconsistent(call: &Call<'_>) -> Result<()> {
-    let pg = only_pg(call)?;
-    let found = call.cluster().await?.inconsistent_objects(pg).await?;
+pub(crate) async fn list_inconsistent(cluster: &Cluster, pg: PgId, console: Console) -> Result<()> {
+    let found = cluster.inconsistent_objects(pg).await?;
     if found.stamp_ms == 0 {
         return Err(Error::not_found(format!("pg {pg} has never been scrubbed; run `ika pg deep-scrub {pg}`")));
     }
@@ -85,11 +86,10 @@ pub(crate) async fn list_inconsistent(call: &Call<'_>) -> Result<()> {
             found.total
         )));
     }
-    call.console.json(&listed(pg, &found))
+    console.json(&listed(pg, &found))
 }
 
-pub(crate) async fn list_inconsistent_pgs(call: &Call<'_>) -> Result<()> {
-    let ([pool], cluster) = (call.arguments()?, call.cluster().await?);
+pub(crate) async fn list_inconsistent_pgs(cluster: &Cluster, pool: &str, console: Console) -> Result<()> {
     let pool = cluster.pool(pool).await?.id();
     let pgs: Vec<PgId> = cluster.map().pgs().filter(|pg| pg.pool == pool).collect();
     let asked =
@@ -97,7 +97,7 @@ pub(crate) async fn list_inconsistent_pgs(call: &Call<'_>) -> Result<()> {
     let found: Vec<(PgId, InconsistentObjects)> = asked.buffered(GROUPS_AT_ONCE).try_collect().await?;
     let names = found.iter().filter(|(_, found)| found.total > 0).map(|(pg, _)| pg.to_string());
     // Ceph: a list in JSON, whatever the format.
-    call.console.json(&json!(names.collect::<Vec<String>>()))
+    console.json(&json!(names.collect::<Vec<String>>()))
 }
 
 pub(crate) async fn mark_unfound_lost(call: &Call<'_>) -> Result<()> {

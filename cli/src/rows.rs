@@ -46,7 +46,7 @@ fn boxed<'a>(work: impl Future<Output = Result<impl Termination>> + 'a) -> Outco
 }
 
 #[rustfmt::skip]
-const OF_GROUPS: [Row; 14] = [
+const OF_GROUPS: [Row; 12] = [
     own("pg query", "pgid", Reads, "Show the detailed state of a PG, as reported by its primary",
         |call| boxed(pg::query(call))),
     own("pg scrub", "pgid", Changes, "Scrub a PG: compare the metadata of all replicas",
@@ -72,10 +72,6 @@ const OF_GROUPS: [Row; 14] = [
         |call| boxed(pg::scrub_osd(call, DeepScrub))),
     own("osd repair", "osd", Changes, "Deep-scrub and repair every PG whose primary is the OSD",
         |call| boxed(pg::scrub_osd(call, Repair))),
-    own("object list-inconsistent-pg", "pool", Reads, "List the PGs of a pool in which scrubbing found inconsistencies",
-        |call| boxed(pg::list_inconsistent_pgs(call))),
-    own("object list-inconsistent-obj", "pgid", Reads, "List the inconsistent objects of a PG",
-        |call| boxed(pg::list_inconsistent(call))).or(&["list-inconsistent", "list-inconsistent-snapset"]),
 ];
 
 #[rustfmt::skip]
@@ -107,8 +103,9 @@ pub const KEY_COMMANDS: &[(&str, &str)] = &[
 
 /// The commands for placement groups: the words, the arguments and the help text.
 pub const COMMANDS_OF_GROUPS: &[(&str, &str, &str)] = &{
-    let (mut all, mut index) = ([("", "", ""); OF_GROUPS.len()], 0);
-    while index < all.len() {
+    let (mut all, mut index) = ([("object list-inconsistent-obj", "pgid", pg::LIST_OBJECTS); OF_GROUPS.len() + 2], 0);
+    all[OF_GROUPS.len()] = ("object list-inconsistent-pg", "pool", pg::LIST_PGS);
+    while index < OF_GROUPS.len() {
         let Row { words, arguments, own, .. } = OF_GROUPS[index];
         all[index] = (words, arguments, own.expect("the monitors do not declare these commands").1);
         index += 1;

@@ -65,7 +65,7 @@ fn dispatch(line: &CommandLine, program: Program<'_>) -> ExitCode {
         return ExitCode::from(USAGE);
     }
     let run_words = |options| {
-        let call = Call::new(program, options, line);
+        let call = Call::new(program, options, &line.words.words);
         in_runtime(call.console, until_interrupted(call.run()))
     };
     let outcome = match line.runner {

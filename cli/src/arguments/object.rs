@@ -370,6 +370,18 @@ pub(crate) enum ObjectCommand {
         #[arg(long, requires = "prefix")]
         force: bool,
     },
+    #[command(effect = Reads, about = crate::placement_group::LIST_PGS)]
+    ListInconsistentPg {
+        /// The pool
+        #[arg(value_name = "POOL")]
+        pool_name: String,
+    },
+    #[command(effect = Reads, about = crate::placement_group::LIST_OBJECTS)]
+    #[command(aliases = ["list-inconsistent", "list-inconsistent-snapset"])]
+    ListInconsistentObj {
+        /// The PG, such as 3.1f
+        pgid: types::PgId,
+    },
 }
 
 /// `ika object lock`

@@ -13,7 +13,7 @@ use types::{EntityKind, EntityName};
 use super::{Connection, HEADING};
 
 /// Any of these selects Ceph's configuration instead of `ika.toml`.
-#[derive(Debug, Default, Args)]
+#[derive(Debug, Args)]
 pub(crate) struct CephOptions {
     /// Read this ceph.conf instead of ika.toml
     #[arg(long, short, global = true, help_heading = HEADING, value_name = "FILE")]

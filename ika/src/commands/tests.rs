@@ -39,7 +39,7 @@ fn a_line_reaches_its_runner_with_its_effect() {
         ("osd~tree", Words, Reads),
         ("pg 3.1f query", Words, Reads),
         ("pg 3.1f mark-unfound-lost delete", Words, Changes),
-        ("object list-inconsistent 3.1f", Words, Reads),
+        ("rados -c a -p b list-inconsistent 3.1f", Client, Reads),
         ("fs volume create home", Words, Creates),
         ("osd pool create a --yes-i-really-mean-it", Words, Changes),
         ("osd pool create a --yes_i_really_mean_it=true", Words, Changes),

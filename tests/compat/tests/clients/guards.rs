@@ -76,7 +76,7 @@ async fn every_front_end_keeps_a_needed_pool() -> Result<()> {
         ensure!(reply.contains(REFUSAL), "{front_end}: {reply}");
     }
     // The stand-in for Ceph's `rados` follows Ceph's variables, and takes options before its subcommand.
-    for line in ["--id admin -p needed ls", "list-inconsistent-pg needed"] {
+    for line in ["--id admin -p needed ls", "-p needed list-inconsistent-pg needed"] {
         run(libraries.command("rados").env("IKA_CONFIG", "/another").args(line.split(' ')))?;
     }
 
