@@ -166,7 +166,8 @@ pub(crate) fn cluster_directory(
             Ok(usual.to_owned())
         }
         (None, None) => {
-            cli::load_config(named)?;
+            // Without its kind, the error keeps the exit code 1 that these commands have for a missing cluster.
+            cli::load_config(named).map_err(|error| anyhow::anyhow!(error.message))?;
             let file = absolute(cli::find_config(named)?)?;
             anyhow::ensure!(
                 !differ(&file, &file.with_file_name("ika.toml")),
