@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fs, net::SocketAddr, sync::Arc, time::Duration};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use client::{Cluster, Config};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -144,8 +144,16 @@ async fn boot(monitors: &ControlClient, osd: OsdId) -> Result<()> {
 /// A beacon each second, and statistics every other second. Like an OSD, it leaves a failed request to the next one.
 async fn run_osd(monitors: ControlClient, osd: OsdId, placed: watch::Receiver<Placed>, pace: u64) -> Result<()> {
     let (managers, usage) = (monitors.for_managers(), StoreUsage { total_bytes: OSD_BYTES, ..StoreUsage::default() });
-    let have = placed.borrow().0.epoch();
-    let mut maps = monitors.subscribe(have).await?;
+    // The monitors end the stream of a subscriber that falls behind.
+    let receive_maps = async {
+        loop {
+            let have = placed.borrow().0.epoch();
+            if let Ok(mut maps) = monitors.subscribe(have).await {
+                while maps.next().await.is_some() {}
+            }
+            pause(Duration::from_secs(1)).await;
+        }
+    };
     pause(Duration::from_millis(u64::from(host_of(osd)) * 37 % 2000)).await;
     let mut seconds = tokio::time::interval(Duration::from_secs(1));
     seconds.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
@@ -184,7 +192,7 @@ async fn run_osd(monitors: ControlClient, osd: OsdId, placed: watch::Receiver<Pl
     };
     tokio::select! {
         () = beacons => Ok(()),
-        () = async { while maps.next().await.is_some() {} } => bail!("the monitors have ended the maps of osd.{osd}"),
+        never = receive_maps => never,
     }
 }
 
@@ -230,6 +238,9 @@ async fn wait_for_verdict(operator: &Cluster, expected: &str) -> Result<()> {
             return Ok(());
         }
         ensure!(boot_clock_now() < deadline, "the verdict has not become `{expected}`: {pools}");
+        let (map, share) = (operator.map(), RACKS as usize);
+        let down = map.osds.len() - map.up_osds().count();
+        ensure!(down * share < 2 * map.osds.len(), "{down} OSDs are down: this machine is too slow for the size");
         pause(Duration::from_millis(500)).await;
     }
 }
