@@ -105,10 +105,14 @@ fn decode_host(records: &BTreeMap<String, impl AsRef<[u8]>>, name: &str) -> clie
     Ok(Host { name: name.to_owned(), status, request, assignment, allowed_roles, limits })
 }
 
-/// Reads the records of a host that has reported at least once.
+/// Reads the records of a host that has reported at least once. A list would need the permission to list keys, and would
+/// omit a record that the caller may not read.
 pub(crate) async fn load_host(cluster: &Cluster, name: &str) -> Result<Host> {
-    let keys = HOST_KINDS.map(|kind| kind.of(name));
-    Ok(decode_host(&cluster.list_records(&keys.each_ref().map(|key| &**key)).await?, name)?)
+    let mut records = BTreeMap::new();
+    for key in HOST_KINDS.map(|kind| kind.of(name)) {
+        records.extend(cluster.record(key.clone()).bytes().await?.map(|value| (key.to_string(), value)));
+    }
+    Ok(decode_host(&records, name)?)
 }
 
 /// The host of this name, or else the managed hosts in the CRUSH bucket of this name, such as a rack.

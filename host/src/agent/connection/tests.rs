@@ -78,7 +78,7 @@ struct Scene {
     relay: Arc<Relay>,
     relayed: Cluster,
     direct: Cluster,
-    _running: (ControlServer, testing::Cluster),
+    running: (ControlServer, testing::Cluster),
 }
 
 impl Scene {
@@ -101,7 +101,7 @@ impl Scene {
         *relay.address.lock().unwrap() = Some(server.local_address());
         config.monitors = vec![server.local_address()];
         let (relayed, direct) = (Cluster::connect(&config).await?, cluster.connect().await?);
-        Ok(Self { relay, relayed, direct, _running: (server, cluster) })
+        Ok(Self { relay, relayed, direct, running: (server, cluster) })
     }
 
     /// Each host has twelve disks.
@@ -137,6 +137,26 @@ async fn listing_1000_hosts_takes_one_request_like_listing_3() -> Result<()> {
         let (hosts, requests) = scene.count(list_hosts(&scene.relayed)).await;
         assert_eq!((hosts?.len(), requests), (numbers.end as usize, 1));
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn loading_a_host_needs_only_its_records_and_shows_a_refusal() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.add_hosts(0..2).await?;
+    let capabilities =
+        r#"allow command "config-key get" with key prefix host/h0/, allow command "osd getmap", allow service osd r"#;
+    let created =
+        scene.direct.command_line(&["auth", "get-or-create", "client.narrow", "mon", capabilities], "").await?;
+    let [entity]: [replies::auth::Entity; 1] = serde_json::from_slice(&created.output)?;
+    let (name, secret) = ("client.narrow".parse()?, Some(entity.key.parse()?));
+    let config = Config { name, secret, key: None, ..scene.running.1.config().clone() };
+    let narrow = Cluster::connect(&config).await?;
+    let kind = |error: anyhow::Error| error.downcast::<Error>().unwrap().kind;
+    assert_eq!(kind(list_hosts(&narrow).await.unwrap_err()), ErrorKind::Denied);
+    assert_eq!(load_host(&narrow, "h0").await?, load_host(&scene.direct, "h0").await?);
+    assert_eq!(kind(load_host(&narrow, "h1").await.unwrap_err()), ErrorKind::Denied);
+    assert_eq!(kind(load_host(&scene.direct, "h2").await.unwrap_err()), ErrorKind::NotFound);
     Ok(())
 }
 
