@@ -2,6 +2,7 @@
 
 use auth::{CommandAccess, OsdCapabilities, Permissions, Service};
 use protection::records::VAULT_TOKEN_PREFIX;
+use records::HOST_STATUS;
 use types::{EntityName, Error, Result};
 use wire::ConditionReport;
 
@@ -17,17 +18,33 @@ fn no_daemon(sender: &EntityName) -> Error {
     Error::denied(format!("{sender} is not a daemon, and cannot affect the cluster's health"))
 }
 
-pub(super) fn daemon(state: &State, sender: &EntityName, report: &ConditionReport) -> Result<String> {
-    let is_admitted = may_report_as_daemon(state, sender) || is_gateway(state, sender)?;
-    is_admitted.then(|| report.subject.clone()).ok_or_else(|| no_daemon(sender))
+/// The name in ika of the sender's host, if its key shows that. A process itself knows only the kernel's hostname.
+fn host_of_key(state: &State, sender: &EntityName) -> Result<Option<String>> {
+    if let Some(stored) = state.keys().get(&enrollment_state_key(sender)) {
+        return Ok(Some(Enrollment::decode(stored)?.host));
+    }
+    // The job worker, NBD and NFS of a managed host are not enrolled. Their keys are `client.ROLE.HOST`.
+    let host = sender.id.split_once('.').map(|(_, host)| host.to_owned());
+    Ok(host.filter(|host| state.keys().contains_key(&*HOST_STATUS.of(host))))
 }
 
-/// The subject is a host. A key that was enrolled for a host can only report on that host.
-pub(super) fn daemon_of_host(state: &State, sender: &EntityName, report: &ConditionReport) -> Result<String> {
-    match state.keys().get(&enrollment_state_key(sender)) {
-        Some(stored) => Ok(Enrollment::decode(stored)?.host),
-        None => may_report_as_daemon(state, sender).then(|| report.subject.clone()).ok_or_else(|| no_daemon(sender)),
+/// The subject is `on host HOST cannot ACTION`. Only an OSD has been told the name of its host.
+pub(super) fn daemon_with_task(state: &State, sender: &EntityName, report: &ConditionReport) -> Result<String> {
+    if !may_report_as_daemon(state, sender) && !is_gateway(state, sender)? {
+        return Err(no_daemon(sender));
     }
+    Ok(match (host_of_key(state, sender)?, report.subject.split_once(" cannot ")) {
+        (Some(host), Some((_, action))) if sender.osd_id().is_none() => format!("on host {host} cannot {action}"),
+        _ => report.subject.clone(),
+    })
+}
+
+/// The subject is a host. The key of a host's daemon can only report on that host.
+pub(super) fn daemon_of_host(state: &State, sender: &EntityName, report: &ConditionReport) -> Result<String> {
+    if !state.keys().contains_key(&enrollment_state_key(sender)) && !may_report_as_daemon(state, sender) {
+        return Err(no_daemon(sender));
+    }
+    Ok(host_of_key(state, sender)?.unwrap_or_else(|| report.subject.clone()))
 }
 
 fn host_of_osd(state: &State, sender: &EntityName) -> Result<String> {

@@ -28,7 +28,7 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         next: "ika alert ls",
         guide: "docs/operating/alerts.md",
     }
-    "BACKGROUND_TASK_FAILING" (Warning, Reported(senders::daemon, seconds(25), reported::tasks)) {
+    "BACKGROUND_TASK_FAILING" (Warning, Reported(senders::daemon_with_task, seconds(25), reported::tasks)) {
         cause: "Each attempt of a daemon's background task has failed for five minutes or more.",
         effect: "that work is not done, such as the removal of deleted data or the sending of alerts",
         remedy: "Resolve the other health checks, and the error in the detail. The daemon repeats the task by itself.",

@@ -92,3 +92,21 @@ fn a_computed_or_unknown_check_cannot_be_reported() {
         assert!(matches!(&reply, ControlReply::Failed(error) if is_unknown_message(error)), "{reply:?}");
     }
 }
+
+#[test]
+fn a_report_names_the_host_as_ika_knows_it_and_not_by_its_hostname() {
+    let mut rig = cluster();
+    rig.store("host/h/status", "{}");
+    for line in ["auth enroll mgr.x h", "auth get-or-create client.job.h mon 'allow *'"] {
+        assert!(matches!(rig.command(line), ControlReply::Answer(_)), "{line}");
+    }
+    for (sender, host) in [("mgr.x", "h"), ("client.job.h", "h"), ("client.admin", "kernel")] {
+        for report in ConditionReport::of_process("kernel", Some(9000), vec![("work".into(), "broken".into())]) {
+            assert_eq!(rig.report(&sender.parse().unwrap(), report), ControlReply::Done);
+        }
+        let (task, clock) = (check(&mut rig, TASKS), check(&mut rig, "HOST_CLOCK_SKEW"));
+        assert_eq!(task["detail"][0]["message"], format!("{sender} on host {host} cannot work: broken"));
+        assert_eq!(clock["summary"]["message"], format!("clock skew detected on host {host}"));
+        rig.elect();
+    }
+}
