@@ -5,9 +5,9 @@ use std::{collections::BTreeSet, time::Duration};
 use telemetry::clock::boot_clock_now;
 use tokio::{sync::watch, time::timeout};
 use types::{ErrorKind, PoolId};
-use wire::{CommandId, CommandRequest, ControlRequest};
+use wire::CommandId;
 
-use crate::{Cluster, CommandArguments, monitors::Monitors};
+use crate::{Cluster, monitors::Monitors};
 
 /// How often an announcement is repeated. The monitors forget it after 25 s.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -73,24 +73,24 @@ impl Cluster {
 
     fn announce(&self, kind: &str, name: &str, pools: BTreeSet<PoolId>) -> Announcement {
         let name = name.chars().take(NAME_CHARACTERS_MAX).collect();
-        let subject = [("kind", kind.to_owned()), ("id", self.unique()), ("name", name)];
         let (pools, changes) = watch::channel(Some(pools));
-        let subject = CommandArguments::from(subject.map(|(key, value)| (key.to_owned(), value)));
-        tokio::spawn(repeat(self.monitors().detached(), subject, changes));
+        tokio::spawn(repeat(self.monitors().detached(), [kind.to_owned(), self.unique(), name], changes));
         Announcement { pools }
     }
 }
 
-async fn repeat(monitors: Monitors, subject: CommandArguments, mut changes: watch::Receiver<Option<BTreeSet<PoolId>>>) {
+async fn repeat(
+    monitors: Monitors,
+    [kind, id, name]: [String; 3],
+    mut changes: watch::Receiver<Option<BTreeSet<PoolId>>>,
+) {
     loop {
         let pools = changes.borrow_and_update().clone();
-        let ids: Vec<String> = pools.iter().flatten().map(ToString::to_string).collect();
-        let mut arguments = subject.clone();
-        arguments.extend((!ids.is_empty()).then(|| ("pool_ids".to_owned(), ids.join(" "))));
-        // The monitors do not record the ids of read-only commands.
-        let id = CommandId { asker: 0, sequence: u64::MAX };
-        let request = CommandRequest { id, prefix: "mon announce".to_owned(), arguments, input: bytes::Bytes::new() };
-        let pause = match monitors.ask(ControlRequest::Command(request), Some(boot_clock_now() + DEADLINE)).await {
+        let ids = Vec::from_iter(pools.iter().flatten().map(ToString::to_string)).join(" ");
+        let mut arguments = vec![("kind", &*kind), ("id", &id), ("name", &name)];
+        arguments.extend((!ids.is_empty()).then_some(("pool_ids", &*ids)));
+        let request = CommandId::UNRECORDED.request("mon announce", &arguments, "");
+        let pause = match monitors.ask(request, Some(boot_clock_now() + DEADLINE)).await {
             Ok(_) => INTERVAL,
             Err(error) => {
                 tracing::debug!(%error, "cannot announce the pools in use");

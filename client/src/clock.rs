@@ -3,9 +3,9 @@
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::watch;
 use types::{Error, ErrorKind, Result, Time, TimeReading};
-use wire::{CommandId, CommandRequest, ConditionReport, ControlReply, ControlRequest};
+use wire::{CommandId, ConditionReport};
 
-use crate::{Cluster, CommandArguments, messages, monitors::Monitors};
+use crate::{Cluster, messages, monitors::Monitors};
 
 /// A time that does not depend on the wall clock of this host.
 ///
@@ -103,14 +103,10 @@ async fn follow(monitors: &Monitors, latest: &watch::Sender<Option<TimeReading>>
 
 /// Returns `None` if the leader is too old to know the command.
 async fn read(monitors: &Monitors, deadline: Option<Time>) -> Result<Option<TimeReading>> {
-    // The monitors do not record the ids of read-only commands.
-    let (id, arguments) = (CommandId { asker: 0, sequence: u64::MAX }, CommandArguments::new());
-    let request = CommandRequest { id, prefix: TimeReading::COMMAND.to_owned(), arguments, input: bytes::Bytes::new() };
     loop {
         let sent = boot_clock_now();
-        let output = match monitors.ask(ControlRequest::Command(request.clone()), deadline).await {
-            Ok(ControlReply::Answer(reply)) => reply.output,
-            Ok(_) => return Err(Error::internal("the monitor sent an unexpected reply to a request for the time")),
+        let output = match monitors.ask(CommandId::UNRECORDED.request(TimeReading::COMMAND, &[], ""), deadline).await {
+            Ok(reply) => reply.into_answer()?.output,
             Err(error) if error.kind == ErrorKind::Invalid => return Ok(None),
             Err(error) => return Err(error.context("read the cluster time")),
         };

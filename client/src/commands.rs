@@ -13,7 +13,7 @@ use types::{
     Error, Result,
     error_text::{Feature, lacks},
 };
-use wire::{CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::{CommandAnswer, CommandId, CommandRequest, ControlRequest};
 
 use crate::Cluster;
 
@@ -62,10 +62,13 @@ impl Cluster {
     ) -> Result<CommandAnswer> {
         let id = self.asker().next();
         let request = CommandRequest { id, prefix: prefix.into(), arguments, input: input.into() };
-        match self.ask_monitors(ControlRequest::Command(request)).await? {
-            ControlReply::Answer(answer) => Ok(answer),
-            _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
-        }
+        self.ask_monitors(ControlRequest::Command(request)).await?.into_answer()
+    }
+
+    /// Like [`Self::command`], with borrowed arguments and no input.
+    #[doc(hidden)]
+    pub async fn run_command(&self, prefix: &str, arguments: &[(&str, &str)]) -> Result<CommandAnswer> {
+        self.ask_monitors(self.next_command_id().request(prefix, arguments, "")).await?.into_answer()
     }
 
     /// Executes a monitor command that is given as the words of a command line. Each word reaches the monitors as one

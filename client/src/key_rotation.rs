@@ -6,7 +6,6 @@
 use std::{convert::Infallible, path::Path, time::Duration};
 
 use auth::EntityKey;
-use bytes::Bytes;
 use map::{ConfigOption, ConfigSubject};
 use net::{Identity, KeyFile, control::ControlClient};
 use platform::random_number;
@@ -16,7 +15,6 @@ use replies::{
 };
 use tokio::time::Instant;
 use types::{BootNonce, EntityKind, EntityName, Error, ErrorKind, Release, Result};
-use wire::{CommandRequest, ControlReply, ControlRequest};
 
 use crate::{Cluster, CommandArguments, Config, commands::Asker};
 
@@ -26,10 +24,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(30);
 /// The pause between two checks of their progress.
 const PAUSE: Duration = Duration::from_millis(250);
-
-fn commit_arguments(name: &EntityName, key: &EntityKey) -> CommandArguments {
-    [("entity".to_owned(), name.to_string()), ("fingerprint".to_owned(), key.fingerprint())].into()
-}
 
 impl Config {
     /// Stores and commits the pending keys of the daemon that this configuration names. Fails only at the start.
@@ -50,17 +44,10 @@ impl Config {
     }
 }
 
-async fn send(monitors: &ControlClient, asker: &Asker, prefix: &str, arguments: CommandArguments) -> Result<Bytes> {
-    let request = CommandRequest { id: asker.next(), prefix: prefix.to_owned(), arguments, input: Default::default() };
-    match monitors.call(ControlRequest::Command(request), POLL_INTERVAL).await? {
-        ControlReply::Answer(reply) => Ok(reply.output),
-        ControlReply::Failed(error) => Err(error),
-        _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
-    }
-}
-
 async fn take_pending_key(monitors: &ControlClient, asker: &Asker, name: &EntityName, file: &KeyFile) -> Result<()> {
-    let reply = send(monitors, asker, "auth own-pending-key", CommandArguments::new()).await?;
+    let send =
+        |prefix, arguments: &[(&str, &str)]| monitors.call(asker.next().request(prefix, arguments, ""), POLL_INTERVAL);
+    let reply = send("auth own-pending-key", &[]).await?.into_answer()?.output;
     let pending: PendingKey = serde_json::from_slice(&reply)
         .map_err(|error| Error::internal(format!("cannot parse the reply to `auth own-pending-key`: {error}")))?;
     let Some(key) = pending.key else { return Ok(()) };
@@ -70,7 +57,8 @@ async fn take_pending_key(monitors: &ControlClient, asker: &Asker, name: &Entity
     if stored.is_err() && !(file.reload().is_ok() && file.key().as_ref() == Some(&key)) {
         return stored.inspect_err(|error| tracing::warn!(%error, "cannot store the pending key"));
     }
-    send(monitors, asker, "auth commit-pending", commit_arguments(name, &key)).await?;
+    let arguments = [("entity", &*name.to_string()), ("fingerprint", &key.fingerprint())];
+    send("auth commit-pending", &arguments).await?.into_answer()?;
     tracing::info!(keyring = %file.path().display(), "this daemon has a new key");
     Ok(())
 }
@@ -115,7 +103,8 @@ impl Cluster {
         let [pending]: [Entity; 1] = self.command_as("auth get-or-create-pending", entity.into()).await?;
         let key: EntityKey = pending.key.parse()?;
         file.store(key.clone())?;
-        self.command("auth commit-pending", commit_arguments(&name, &key), "").await.map(drop)
+        let arguments = [("entity", &*name.to_string()), ("fingerprint", &key.fingerprint())];
+        self.run_command("auth commit-pending", &arguments).await.map(drop)
     }
 
     async fn distribute_daemon_keys(&self) -> Result<()> {
@@ -126,7 +115,7 @@ impl Cluster {
                 return Ok(());
             }
             for name in status.without_key.iter().filter(|name| !status.pending.contains(name)) {
-                self.command("auth get-or-create-pending", [("entity".to_owned(), name.clone())].into(), "").await?;
+                self.run_command("auth get-or-create-pending", &[("entity", name)]).await?;
                 deadline = Instant::now() + DAEMON_TIMEOUT;
             }
             if Instant::now() >= deadline {

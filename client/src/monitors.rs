@@ -9,15 +9,12 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use map::PublishedMap;
 use net::{Identity, control::ControlClient};
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Notify, OnceCell, mpsc, watch};
 use types::{Epoch, Error, ErrorCode, ErrorKind, Result, Time};
-use wire::{
-    CommandId, CommandRequest, ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, RecordRequest,
-};
+use wire::{CommandId, ControlCall, ControlMessage, ControlReply, ControlRequest, MapShare, RecordRequest};
 
 /// Between two tries when no monitor answers: an election takes one to two seconds.
 const PAUSE: Duration = Duration::from_millis(250);
@@ -131,13 +128,11 @@ impl Monitors {
 
     /// Whether the leader and its OSDs have a history without this map. Monitors before release 7 do not tell.
     async fn deny(&self, own: &PublishedMap) -> bool {
-        // The monitors do not record the ids of read-only commands.
-        let id = CommandId { asker: 0, sequence: u64::MAX };
-        let arguments = [("epoch", own.epoch().0.to_string()), ("checksum", own.checksum().to_string())];
-        let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).into();
-        let request = CommandRequest { id, prefix: "mon check-history".to_owned(), arguments, input: Bytes::new() };
+        let (epoch, checksum) = (own.epoch().0.to_string(), own.checksum().to_string());
+        let arguments = [("epoch", &*epoch), ("checksum", &checksum)];
+        let request = CommandId::UNRECORDED.request("mon check-history", &arguments, "").into();
         loop {
-            match self.ask_once(&ControlRequest::Command(request.clone()).into(), ROUND).await {
+            match self.ask_once(&request, ROUND).await {
                 Err(error) if matches!(error.kind, ErrorKind::Retry | ErrorKind::Closed) => {
                     platform::pause(DENIAL_INTERVAL).await;
                 }

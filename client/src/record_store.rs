@@ -6,10 +6,7 @@ use bytes::Bytes;
 use records::{Access, Key, Kind, OTHER, kind_of, matches};
 use serde::{Serialize, de::DeserializeOwned};
 use types::{Error, ErrorKind, Result};
-use wire::{
-    CommandId, CommandRequest, ControlMessage, ControlReply, ControlRequest, MessageReply, RecordRequest,
-    is_unknown_message,
-};
+use wire::{CommandId, ControlMessage, MessageReply, RecordRequest, is_unknown_message};
 
 use crate::{Cluster, CommandArguments};
 
@@ -121,12 +118,8 @@ pub fn decode_record<T: DeserializeOwned>(key: &str, value: &[u8]) -> Result<T> 
 impl Record<'_> {
     /// The value travels as input and not as an argument, which the monitors may log.
     async fn run(&self, id: CommandId, verb: &str, input: Bytes) -> Result<Bytes> {
-        let arguments = [("key".to_owned(), self.key.to_string())].into();
-        let request = CommandRequest { id, prefix: format!("config-key {verb}"), arguments, input };
-        match self.cluster.ask_monitors(ControlRequest::Command(request)).await? {
-            ControlReply::Answer(answer) => Ok(answer.output),
-            _ => Err(Error::internal("the monitor sent an unexpected reply to a command")),
-        }
+        let request = id.request(&format!("config-key {verb}"), &[("key", &self.key)], input);
+        Ok(self.cluster.ask_monitors(request).await?.into_answer()?.output)
     }
 
     async fn read(&self, verb: &str) -> Result<Option<Bytes>> {

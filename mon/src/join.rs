@@ -5,12 +5,11 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use platform::random_number;
 use replies::mon::Joined;
 use tokio::time::{Instant, timeout_at};
 use types::{Epoch, Error, ErrorKind, MonGroup, MonId, Result};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, MapShare};
+use wire::{CommandId, ControlReply, ControlRequest, MapShare};
 
 use crate::{
     calls::Calls,
@@ -51,27 +50,16 @@ pub(crate) async fn check_unfounded(client: &dyn Calls, own: SocketAddr, others:
 }
 
 /// The words with which a folder asks for its number. Repeated, they get the first answer again.
-pub(crate) fn joining(owner: &Owner) -> Result<CommandRequest> {
-    let arguments =
-        [("name", owner.name.clone()), ("addr", owner.address.to_string()), ("uuid", owner.uuid.to_string())];
-    Ok(CommandRequest {
-        id: CommandId { asker: random_number()?, sequence: 1 },
-        prefix: "mon join".to_owned(),
-        arguments: arguments.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<BTreeMap<_, _>>(),
-        input: Bytes::new(),
-    })
+pub(crate) fn joining(owner: &Owner) -> Result<ControlRequest> {
+    let arguments = [("name", &*owner.name), ("addr", &owner.address.to_string()), ("uuid", &owner.uuid.to_string())];
+    Ok(CommandId { asker: random_number()?, sequence: 1 }.request("mon join", &arguments, ""))
 }
 
-pub(crate) async fn ask_for_seat(client: &dyn Calls, request: CommandRequest) -> Result<Seat> {
-    match client.call(ControlRequest::Command(request), JOIN_TIMEOUT).await? {
-        ControlReply::Answer(answer) => {
-            let Joined { id, group, .. } = serde_json::from_slice(&answer.output)
-                .map_err(|error| Error::internal(format!("invalid reply to `mon join`: {error}")))?;
-            Ok(Seat { id: MonId(id), group: MonGroup(group.parse()?) })
-        }
-        ControlReply::Failed(error) => Err(error),
-        other => Err(Error::internal(format!("unexpected reply to `mon join`: {other:?}"))),
-    }
+pub(crate) async fn ask_for_seat(client: &dyn Calls, request: ControlRequest) -> Result<Seat> {
+    let answer = client.call(request, JOIN_TIMEOUT).await?.into_answer()?;
+    let Joined { id, group, .. } = serde_json::from_slice(&answer.output)
+        .map_err(|error| Error::internal(format!("invalid reply to `mon join`: {error}")))?;
+    Ok(Seat { id: MonId(id), group: MonGroup(group.parse()?) })
 }
 
 /// Asks the monitors for a number until they give one.

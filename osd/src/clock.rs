@@ -4,7 +4,7 @@ use net::control::ControlClient;
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::watch;
 use types::{Error, ErrorKind, Result, TimeReading};
-use wire::{CommandId, CommandRequest, ConditionReport, ControlReply, ControlRequest};
+use wire::{CommandId, ConditionReport};
 
 use crate::monitors::report_condition;
 
@@ -52,19 +52,11 @@ impl Clock {
 
     async fn read(&self) -> Result<()> {
         let sent = boot_clock_now();
-        let request = CommandRequest {
-            // The monitors do not record the ids of read-only commands.
-            id: CommandId { asker: 0, sequence: u64::MAX },
-            prefix: TimeReading::COMMAND.to_owned(),
-            arguments: [].into(),
-            input: Vec::new().into(),
-        };
-        let output = match self.monitors.call(ControlRequest::Command(request), TimeReading::ROUND_TRIP_MAX).await? {
-            ControlReply::Answer(reply) => reply.output,
+        let request = CommandId::UNRECORDED.request(TimeReading::COMMAND, &[], "");
+        let output = match self.monitors.call(request, TimeReading::ROUND_TRIP_MAX).await?.into_answer() {
             // The leader is too old to know the command.
-            ControlReply::Failed(error) if error.kind == ErrorKind::Invalid => return Ok(()),
-            ControlReply::Failed(error) => return Err(error),
-            _ => return Err(Error::internal("the monitor sent an unexpected reply to a request for the time")),
+            Err(error) if error.kind == ErrorKind::Invalid => return Ok(()),
+            reply => reply?.output,
         };
         let received = boot_clock_now();
         if received.since(sent) > TimeReading::ROUND_TRIP_MAX {

@@ -260,11 +260,9 @@ pub(crate) async fn report_condition(
     let command = report.to_command();
     let sent = monitors.send(&ControlMessage::Report(report).into(), timeout).await;
     match (sent.and_then(MessageReply::try_from), command) {
-        (Err(error), Some(command)) if wire::is_unknown_message(&error) => match monitors.call(command, timeout).await?
-        {
-            ControlReply::Failed(error) => Err(error),
-            _ => Ok(()),
-        },
+        (Err(error), Some(command)) if wire::is_unknown_message(&error) => {
+            monitors.call(command, timeout).await?.into_answer().map(drop)
+        }
         (reply, _) => reply.map(drop),
     }
 }

@@ -3,7 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use backup::{BackupJob, MigrationJob, MoveJob, SnapshotJob};
-use client::{Cluster, CommandArguments, Config, Error, Result};
+use client::{Cluster, Config, Error, Result};
 use jobs::{Worker, WorkerSettings};
 use platform::Repeating;
 use serde_json::json;
@@ -85,11 +85,9 @@ async fn keep_collecting(cluster: &Cluster) -> Infallible {
 
 /// Makes `ika versions` count this worker.
 async fn keep_reporting(cluster: &Cluster, id: &str) -> Infallible {
-    let arguments: CommandArguments =
-        [("kind", "job"), ("id", id)].map(|(name, value)| (name.into(), value.into())).into();
     let mut reports = Repeating::new("report this worker's release", REPORT_INTERVAL);
     loop {
         reports.tick().await;
-        reports.finish(cluster.command("mon watch", arguments.clone(), "").await);
+        reports.finish(cluster.run_command("mon watch", &[("kind", "job"), ("id", id)]).await);
     }
 }

@@ -19,6 +19,19 @@ pub struct CommandId {
     pub sequence: u64,
 }
 
+impl CommandId {
+    /// For read-only commands and reports, whose ids the monitors do not record.
+    #[doc(hidden)]
+    pub const UNRECORDED: Self = Self { asker: 0, sequence: u64::MAX };
+
+    /// The request for a command with this id.
+    #[doc(hidden)]
+    pub fn request(self, prefix: &str, arguments: &[(&str, &str)], input: impl Into<Bytes>) -> ControlRequest {
+        let arguments = arguments.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        ControlRequest::Command(CommandRequest { id: self, prefix: prefix.to_owned(), arguments, input: input.into() })
+    }
+}
+
 /// A command: Ceph's grammar, already cut into prefix and named arguments.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommandRequest {
@@ -275,4 +288,16 @@ pub enum ControlReply {
     },
     /// The cluster key.
     ClusterKey(Secret),
+}
+
+impl ControlReply {
+    /// The reply to a command, or the refusal.
+    #[doc(hidden)]
+    pub fn into_answer(self) -> Result<CommandAnswer, Error> {
+        match self {
+            Self::Answer(answer) => Ok(answer),
+            Self::Failed(error) => Err(error),
+            _ => Err(Error::internal("the daemon sent an unexpected reply to a command")),
+        }
+    }
 }

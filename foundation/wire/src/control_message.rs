@@ -10,8 +10,7 @@ use bytes::Bytes;
 use types::{EntityName, Error, ErrorCode, Result, TimeReading};
 
 use crate::{
-    CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest, DigestUpdate, decode_message_reply,
-    encode_message_reply,
+    CommandAnswer, CommandId, ControlReply, ControlRequest, DigestUpdate, decode_message_reply, encode_message_reply,
 };
 
 /// A request or a report for the monitors. Senders repeat it until a reply arrives, so a repetition must do no harm.
@@ -69,7 +68,7 @@ impl ConditionReport {
     /// The command that carries this report to monitors that do not know [`ControlMessage::Report`], if one does.
     pub fn to_command(&self) -> Option<ControlRequest> {
         let (subject, detail) = (self.subject.as_str(), self.detail.as_str());
-        let (prefix, arguments) = match self.code.as_str() {
+        let (prefix, mut arguments) = match self.code.as_str() {
             "HOST_CLOCK_SKEW" => (TimeReading::COMMAND, vec![("host", subject), ("skew_ms", detail)]),
             "HOST_DISK_FULL" => ("mon report-full-disk", vec![("free_bytes", detail)]),
             "NBD_REQUESTS_FAILING" => {
@@ -79,14 +78,8 @@ impl ConditionReport {
             "S3_REQUESTS_FAILING" => ("mon report-s3-requests", vec![("name", subject), ("problem", detail)]),
             _ => return None,
         };
-        let given = arguments.into_iter().filter(|(_, value)| !value.is_empty());
-        Some(ControlRequest::Command(CommandRequest {
-            // The monitors do not record the ids of read-only commands.
-            id: CommandId { asker: 0, sequence: u64::MAX },
-            prefix: prefix.to_owned(),
-            arguments: given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            input: Bytes::new(),
-        }))
+        arguments.retain(|(_, value)| !value.is_empty());
+        Some(CommandId::UNRECORDED.request(prefix, &arguments, ""))
     }
 }
 
@@ -164,9 +157,7 @@ impl TryFrom<ControlReply> for MessageReply {
     fn try_from(reply: ControlReply) -> Result<Self> {
         match reply {
             ControlReply::Done => Ok(Self::Done),
-            ControlReply::Answer(answer) => decode_message_reply(&answer.output),
-            ControlReply::Failed(error) => Err(error),
-            _ => Err(Error::internal("the daemon sent an unexpected reply to a control message")),
+            reply => decode_message_reply(&reply.into_answer()?.output),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! An OSD's report of gray failures (decision 0560). It is sent from release 5 on, as the input of a command that older
 //! monitors refuse.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use types::OsdId;
 
-use crate::{CommandId, CommandRequest, ControlRequest, encode_fault_report};
+use crate::{CommandId, ControlRequest, encode_fault_report};
 
 /// The heartbeats that an OSD exchanged with one peer on another host during [`FaultReport::WINDOW`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -66,12 +66,6 @@ impl FaultReport {
 
     /// The request that carries this report.
     pub fn to_request(&self) -> ControlRequest {
-        ControlRequest::Command(CommandRequest {
-            // The id is not recorded, because a report changes no replicated state.
-            id: CommandId { asker: 0, sequence: u64::MAX },
-            prefix: Self::COMMAND.to_owned(),
-            arguments: BTreeMap::new(),
-            input: encode_fault_report(self),
-        })
+        CommandId::UNRECORDED.request(Self::COMMAND, &[], encode_fault_report(self))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use types::{OsdId, PgId, PoolId, ShardId, ShardedPgId};
 
-use crate::{CommandId, CommandRequest, ControlRequest, IoCounters, encode_space_report};
+use crate::{CommandId, ControlRequest, IoCounters, encode_space_report};
 
 /// The space of a PG: of one replica or shard in an OSD's report, and of the whole acting set in the manager's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,14 +75,7 @@ impl SpaceReport {
 
     /// The request that carries this report.
     pub fn to_request(&self) -> ControlRequest {
-        // The id is not recorded, because a report changes no replicated state.
-        let id = CommandId { asker: 0, sequence: u64::MAX };
-        ControlRequest::Command(CommandRequest {
-            id,
-            prefix: Self::COMMAND.to_owned(),
-            arguments: BTreeMap::new(),
-            input: encode_space_report(self),
-        })
+        CommandId::UNRECORDED.request(Self::COMMAND, &[], encode_space_report(self))
     }
 
     /// The entry of a replica or shard, if it has been measured.

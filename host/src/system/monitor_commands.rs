@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use client::{Cluster, CommandArguments, Config, Error, ErrorKind, Options};
+use client::{Cluster, Config, Error, ErrorKind, Options};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -17,9 +17,7 @@ pub(crate) async fn connect(config: &Config, timeout: Duration) -> client::Resul
 
 /// Runs a command. Returns its JSON output, or `null` if it has none.
 pub(crate) async fn command(cluster: &Cluster, prefix: &str, arguments: &[(&str, &str)]) -> Result<Value> {
-    let arguments: CommandArguments =
-        arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let reply = cluster.command(prefix, arguments, Vec::new()).await.with_context(|| format!("run `{prefix}`"))?;
+    let reply = cluster.run_command(prefix, arguments).await.with_context(|| format!("run `{prefix}`"))?;
     if reply.output.is_empty() {
         return Ok(Value::Null);
     }

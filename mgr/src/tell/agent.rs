@@ -9,7 +9,7 @@ use platform::random_number;
 use replies::mon::MgrMap;
 use telemetry::admin::AdminDesk;
 use types::{Backoff, BootNonce, EntityName, Seed};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::{CommandId, ControlRequest};
 
 use super::{Completion, POLL, POLL_LENGTH, Task};
 use crate::shared_state::MONITORS_DEADLINE;
@@ -52,18 +52,18 @@ pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -
 impl Agent {
     fn request(&mut self, prefix: &str, input: Bytes) -> ControlRequest {
         self.id.sequence += 1;
-        ControlRequest::Command(CommandRequest { id: self.id, prefix: prefix.to_owned(), arguments: [].into(), input })
+        self.id.request(prefix, &[], input)
     }
 
     /// Finds the active manager, and polls it until that fails.
     async fn serve(&mut self) -> Result<Infallible> {
         let request = self.request("mgr dump", Bytes::new());
-        let managers: MgrMap = parse(&output(self.control.call(request, MONITORS_DEADLINE).await?)?)?;
+        let managers: MgrMap = parse(&self.control.call(request, MONITORS_DEADLINE).await?.into_answer()?.output)?;
         let address = managers.active_addr.ok_or_else(|| Error::retry("no manager is active"))?;
         let mut input = Bytes::new();
         loop {
             let request = self.request(POLL, std::mem::take(&mut input));
-            let task = output(self.managers.poll_at(address, request, POLL_TIMEOUT).await?)?;
+            let task = self.managers.poll_at(address, request, POLL_TIMEOUT).await?.into_answer()?.output;
             self.backoff.reset();
             if !task.is_empty() {
                 let Task { id, line } = parse(&task)?;
@@ -71,14 +71,6 @@ impl Agent {
                 input = serde_json::to_vec(&completion).expect("a JSON value can be written").into();
             }
         }
-    }
-}
-
-fn output(reply: ControlReply) -> Result<Bytes> {
-    match reply {
-        ControlReply::Answer(reply) => Ok(reply.output),
-        ControlReply::Failed(error) => Err(error),
-        _ => Err(Error::internal("unexpected reply to a command")),
     }
 }
 

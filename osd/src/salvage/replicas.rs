@@ -6,7 +6,7 @@
 //! The marks are removed last, so a crash repeats the work.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     sync::{Arc, mpsc::sync_channel},
     time::Duration,
 };
@@ -19,7 +19,7 @@ use store::{ConfigChanges, ObjectStore};
 use types::{
     Epoch, Error, ErrorKind, ObjectId, PgRange, Result, ShardId, ShardedPgId, StoreRead, StoreReadResult, Transaction,
 };
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest};
+use wire::{CommandId, ControlReply, ControlRequest};
 
 use super::marks::{MARK_PREFIX, Mark};
 use crate::{
@@ -108,13 +108,8 @@ async fn fetch_map(monitors: &ControlClient) -> Result<Arc<PublishedMap>> {
 }
 
 async fn report_loss(monitors: &ControlClient, pg: &str) -> Result<()> {
-    let request = ControlRequest::Command(CommandRequest {
-        id: CommandId { asker: platform::random_number()?, sequence: 1 },
-        prefix: "pg record-loss".to_owned(),
-        arguments: BTreeMap::from([("pgid".to_owned(), pg.to_owned())]),
-        input: Vec::new().into(),
-    });
-    match monitors.call(request, REPLY_TIMEOUT).await {
+    let id = CommandId { asker: platform::random_number()?, sequence: 1 };
+    match monitors.call(id.request("pg record-loss", &[("pgid", pg)], ""), REPLY_TIMEOUT).await {
         // The pool is gone, or the monitors are of an earlier release.
         Ok(ControlReply::Failed(error)) | Err(error)
             if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Invalid | ErrorKind::Denied) =>

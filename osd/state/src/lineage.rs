@@ -6,12 +6,9 @@
 //! An increment proves its descent by its checksum. A full map proves nothing, and PGs delete whatever it lacks, so the
 //! OSD jumps to one only if it agrees with the newest map here.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
 use map::PublishedMap;
 use types::{Epoch, Error};
-use wire::{CommandId, CommandRequest, ControlRequest};
+use wire::{CommandId, ControlRequest};
 
 /// The OSD's doubts. They end with the next map that it takes.
 #[derive(Debug, Default)]
@@ -97,18 +94,10 @@ pub fn present_map(map: &PublishedMap) -> ControlRequest {
 }
 
 fn presentation(map: &PublishedMap, refusal: Option<&str>) -> ControlRequest {
-    let mut arguments = BTreeMap::from([
-        ("epoch".to_owned(), map.epoch().to_string()),
-        ("checksum".to_owned(), map.checksum().to_string()),
-    ]);
-    arguments.extend(refusal.map(|refusal| ("refusal".to_owned(), refusal.to_owned())));
-    ControlRequest::Command(CommandRequest {
-        // The monitors do not record the ids of read-only commands.
-        id: CommandId { asker: 0, sequence: u64::MAX },
-        prefix: "mon check-history".to_owned(),
-        arguments,
-        input: Bytes::new(),
-    })
+    let (epoch, checksum) = (map.epoch().to_string(), map.checksum().to_string());
+    let mut arguments = vec![("epoch", &*epoch), ("checksum", &checksum)];
+    arguments.extend(refusal.map(|refusal| ("refusal", refusal)));
+    CommandId::UNRECORDED.request("mon check-history", &arguments, "")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use client::{
-    Cluster, CommandArguments, Error, ErrorKind, Object, OpBuilder, Pool, Result,
+    Cluster, Error, ErrorKind, Object, OpBuilder, Pool, Result,
     classes::rbd::{
         Change, ChildLink, DirectoryChange, Entry, Header, METADATA_PREFIX, MetadataChange, NAME_PREFIX, ORDERS,
         Parent, Stage, check_name,
@@ -125,8 +125,7 @@ impl Images {
 
     async fn tag_pool(&self, is_forced: &str) -> Result<()> {
         let arguments = [("pool", self.pool.name()), ("app", "rbd"), ("yes_i_really_mean_it", is_forced)];
-        let arguments = arguments.map(|(name, value)| (name.into(), value.into()));
-        self.pool.cluster().command("osd pool application enable", CommandArguments::from(arguments), "").await?;
+        self.pool.cluster().run_command("osd pool application enable", &arguments).await?;
         let directory = Directory::of(&self.pool.namespace(""));
         check_not_lost(&directory.0).await?;
         repeat(&directory.0, OpBuilder::new().create().full_try()).await?;

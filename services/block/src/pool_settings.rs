@@ -122,9 +122,8 @@ impl Images {
     async fn change_option(&self, verb: &str, name: &str, value: Option<&str>) -> Result<()> {
         let key = format!("{PREFIX}{name}");
         let arguments = [("pool", self.pool.name()), ("app", APPLICATION), ("key", &key)].into_iter();
-        let arguments = arguments.chain(value.map(|value| ("value", value)));
-        let arguments = arguments.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        self.pool.cluster().command(format!("osd pool application {verb}"), arguments, "").await?;
+        let arguments = Vec::from_iter(arguments.chain(value.map(|value| ("value", value))));
+        self.pool.cluster().run_command(&format!("osd pool application {verb}"), &arguments).await?;
         self.pool.cluster().refresh_map().await.map(drop)
     }
 

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use types::{EntityName, Error, Result, Time};
-use wire::{CommandId, CommandRequest, ControlReply, ControlRequest, MessageReply, RecordRequest, unknown_message};
+use wire::{CommandId, ControlReply, MessageReply, RecordRequest, unknown_message};
 
 use super::{Action, Leader, Sender, Work};
 use crate::{
@@ -68,9 +68,8 @@ impl Leader {
             RecordRequest::Swap { key, expected, value } => {
                 match check_readable(state, &asker, Some(&key)).and(check_writable(&key)) {
                     Ok(()) => {
-                        let prefix = if value.is_some() { "config-key set" } else { "config-key rm" }.to_owned();
-                        let (arguments, input) = ([("key".to_owned(), key)].into(), value.unwrap_or_default());
-                        let request = ControlRequest::Command(CommandRequest { id, prefix, arguments, input });
+                        let prefix = if value.is_some() { "config-key set" } else { "config-key rm" };
+                        let request = id.request(prefix, &[("key", &key)], value.unwrap_or_default());
                         let work = Work { token, asker, release, request, expected: Some(expected) };
                         return self.handle_request(now, state, work, actions);
                     }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use map::{Change, ClusterFlags, ClusterMap, Increment, encode_increment, encode_map};
 use osd_pg::SessionId;
 use types::{BootNonce, ClientId, EntityName, OsdId, PoolId, Release, Time};

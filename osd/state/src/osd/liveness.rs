@@ -1,12 +1,10 @@
 //! Heartbeats, failure reports, and what an OSD reports about its own device and links.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use osd_pg::{OpenOp, Pg, SessionId};
 use types::{BootNonce, OsdId, ShardedPgId, Time, simulation::SituationBug};
-use wire::{
-    CommandId, CommandRequest, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong, SubOp,
-};
+use wire::{CommandId, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong, SubOp};
 
 use crate::{
     Action, Osd,
@@ -129,13 +127,8 @@ impl Osd {
         let lines: String = self.pgs().flat_map(|pg| pg.rollback_evidence(now)).collect();
         let is_supported = self.gate.newest().is_some_and(|map| map.daemons_support(types::Release::SIXTH));
         if is_supported && !self.lineage.is_in_doubt() && !lines.is_empty() {
-            actions.push(Action::AskMonitors(Box::new(ControlRequest::Command(CommandRequest {
-                // The monitors do not record the id of a report.
-                id: CommandId { asker: 0, sequence: u64::MAX },
-                prefix: "osd report-rollbacks".to_owned(),
-                arguments: BTreeMap::new(),
-                input: lines.into(),
-            }))));
+            let report = CommandId::UNRECORDED.request("osd report-rollbacks", &[], lines);
+            actions.push(Action::AskMonitors(Box::new(report)));
         }
     }
 

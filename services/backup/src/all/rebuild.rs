@@ -41,8 +41,7 @@ fn unless_exists(outcome: Result<()>) -> Result<()> {
 
 impl Rebuild<'_> {
     pub(super) async fn command(&self, prefix: &str, arguments: &[(&str, &str)]) -> Result<()> {
-        let arguments = arguments.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        self.cluster.command(prefix, arguments.collect(), "").await.map(drop)
+        self.cluster.run_command(prefix, arguments).await.map(drop)
     }
 
     /// What the data needs. `source` is the remote that is being restored from.

@@ -81,8 +81,7 @@ pub(crate) async fn report_failure(cluster: Cluster, cluster_id: String, pseudo:
         let name = &name[..name.floor_char_boundary(BEACON_NAME_BYTES_MAX)];
         let status = json!({ "cluster_id": cluster_id, "pseudo": pseudo }).to_string();
         let arguments = [("service", FAILURE_SERVICE), ("daemon", name), ("status", &status)];
-        let arguments = CommandArguments::from(arguments.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        cluster.command("service beacon", arguments, "").await.map(drop)
+        cluster.run_command("service beacon", &arguments).await.map(drop)
     };
     match timeout(REPORT_TIMEOUT, report).await {
         Ok(Ok(())) => {}

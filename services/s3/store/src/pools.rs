@@ -1,7 +1,7 @@
 //! The three pools that the gateway keeps everything in.
 
 use bytes::Bytes;
-use client::{Cluster, CommandArguments, Error, ErrorKind, Object, OpBuilder, Pool, Result};
+use client::{Cluster, Error, ErrorKind, Object, OpBuilder, Pool, Result};
 use futures::future::BoxFuture;
 
 /// Users, buckets, gateways that write.
@@ -76,11 +76,7 @@ pub fn open_to_gateways(pool: &Pool) -> BoxFuture<'_, Result<()>> {
             ("osd pool application enable", [("yes_i_really_mean_it", "true")].as_slice()),
             ("osd pool application set", &[("key", "use"), ("value", "storage-class")]),
         ] {
-            let mut arguments = CommandArguments::new();
-            for (name, value) in [&[("pool", pool.name()), ("app", "rgw")], more].concat() {
-                arguments.insert(name.to_owned(), value.to_owned());
-            }
-            pool.cluster().command(command, arguments, Vec::new()).await?;
+            pool.cluster().run_command(command, &[&[("pool", pool.name()), ("app", "rgw")], more].concat()).await?;
         }
         Ok(())
     })
@@ -94,10 +90,8 @@ pub fn exist(cluster: &Cluster) -> bool {
 
 async fn provide(cluster: &Cluster, name: &str, pg_num: u32) -> Result<Pool> {
     if !cluster.map().pools.values().any(|pool| pool.name == name) {
-        let arguments = [("pool".to_owned(), name.to_owned()), ("pg_num".to_owned(), pg_num.to_string())];
-        cluster.command("osd pool create", CommandArguments::from(arguments), Vec::new()).await?;
-        let purpose = [("pool".to_owned(), name.to_owned()), ("app".to_owned(), "rgw".to_owned())];
-        cluster.command("osd pool application enable", CommandArguments::from(purpose), Vec::new()).await?;
+        cluster.run_command("osd pool create", &[("pool", name), ("pg_num", &pg_num.to_string())]).await?;
+        cluster.run_command("osd pool application enable", &[("pool", name), ("app", "rgw")]).await?;
         // The monitor that is asked next may not have heard of it yet.
         cluster.wait_for(|map| map.pools.values().any(|pool| pool.name == name)).await?;
     }
