@@ -63,6 +63,12 @@ mod table;
 pub(crate) mod time;
 mod why;
 
+// The types of a handler's signature and the forms of its reply, which every file of handlers imports from here.
+use wire::CommandAnswer;
+
+use self::output::{answer_json, answer_status, answer_value, reply};
+use crate::{model::draft::Draft, planning::view::View};
+
 pub use arguments::check_arguments;
 pub(crate) use arguments::{Arguments, parse};
 pub(crate) use config_key::{check_host_access, check_readable, check_writable, required_permissions};

@@ -5,20 +5,15 @@
 use auth::{Capabilities, CommandAccess, CommandCapabilities, Keyring, KeyringEntry, Permissions, Service};
 use replies::auth::{Entities, Entity, Key};
 use types::{EntityKind, EntityName, Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments, daemon_keys,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, daemon_keys};
 use crate::{
     model::{
         credentials::{decode_entity, encode_entity, entity_state_key, remove_entity, remove_value},
         daemon_keys::pending_state_key,
-        draft::Draft,
         state::reserved,
     },
-    planning::view::{self, View},
+    planning::view,
 };
 
 /// Bytes of a keyring that is taken in.

@@ -2,13 +2,9 @@
 
 use replies::{Decimal, pool::Autoscale};
 use types::Result;
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_json};
-use crate::planning::{
-    autoscale::{self, Proposal, WHOLE},
-    view::View,
-};
+use super::{Arguments, CommandAnswer, View, answer_json};
+use crate::planning::autoscale::{self, Proposal, WHOLE};
 
 pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let rows = autoscale::proposals(view).unwrap_or_default();

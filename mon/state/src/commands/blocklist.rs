@@ -3,16 +3,9 @@
 use map::{BlocklistEntry, Change, ClusterMap};
 use replies::osd::{Blocklisted, Fence};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::{clock::PERMANENT_UNTIL_MS, draft::Draft},
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
+use crate::model::clock::PERMANENT_UNTIL_MS;
 
 /// Seconds for which a client is fenced unless said otherwise. Ceph's default.
 const EXPIRE_DEFAULT_SECONDS: u64 = 3600;

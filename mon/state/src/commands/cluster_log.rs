@@ -8,19 +8,11 @@ use auth::{CommandAccess, Permissions, Service};
 use replies::cluster::AUDIT_PREFIX;
 use serde::Serialize;
 use types::{EntityKind, EntityName, Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments, all,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::{
-        draft::Draft,
-        entry::{LogLevel, LogLine},
-        state::LOG_LINE_BYTES_MAX,
-    },
-    planning::view::View,
+use super::{Arguments, CommandAnswer, Draft, View, all, answer_json, answer_status};
+use crate::model::{
+    entry::{LogLevel, LogLine},
+    state::LOG_LINE_BYTES_MAX,
 };
 
 /// Lines of the log shown unless another number is asked for. Ceph's default.

@@ -6,18 +6,11 @@
 use map::{ConfigSubject, ConfigTarget, Configuration, DeclaredOption, Mask, OptionScope, Takes, Who};
 use replies::config::{EffectiveSetting, OptionHelp, Revision, Setting, SettingChange};
 use types::{EntityKind, EntityName, Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
 use crate::{
-    model::{draft::Draft, entry::encode_json, state::reserved::HISTORY_PREFIX, suggest::nearest},
-    planning::{
-        config::{Remembered, change, newest_version},
-        view::View,
-    },
+    model::{entry::encode_json, state::reserved::HISTORY_PREFIX, suggest::nearest},
+    planning::config::{Remembered, change, newest_version},
 };
 
 /// Changes shown unless another number is asked for. Ceph's default.

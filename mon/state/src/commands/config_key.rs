@@ -5,20 +5,17 @@ use bytes::Bytes;
 use records::{Access, S3_MASTER_KEY, kind_of};
 use serde_json::{Value, json};
 use types::{EntityKind, EntityName, Error, ErrorCode, Release, Result, Uuid};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments, enrollment, host_roles,
-    output::{answer_json, answer_status},
+    Arguments, CommandAnswer, Draft, View, answer_json, answer_status, enrollment, host_roles,
     table::{CommandSpec, FORCE},
 };
 use crate::{
     model::{
-        draft::Draft,
         gateways,
         state::{KEY_VALUE_BYTES_MAX, State},
     },
-    planning::view::{View, check_room},
+    planning::view::check_room,
 };
 
 /// The permissions that a command requires with these arguments. Keys that hold secrets also require `x`.

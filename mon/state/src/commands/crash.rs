@@ -6,20 +6,15 @@
 use map::views::timestamp;
 use serde_json::json;
 use types::{EntityName, Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
 use crate::{
     model::{
         crashes::{Crash, crashes, decode},
-        draft::Draft,
         entry::{LogLevel, encode_json},
         state::{KEY_BYTES_MAX, KEY_VALUE_BYTES_MAX, State, reserved::CRASH_PREFIX},
     },
-    planning::view::{View, check_room},
+    planning::view::check_room,
 };
 
 /// Reports that are kept; the oldest go first. More say nothing new.

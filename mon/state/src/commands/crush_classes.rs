@@ -2,19 +2,9 @@
 
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::{
-        draft::Draft,
-        hierarchy::{self, edit, from_crush, osd_of},
-    },
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
+use crate::model::hierarchy::{self, edit, from_crush, osd_of};
 
 pub(super) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let class = arguments.text("class");

@@ -1,20 +1,12 @@
 //! Where items of the placement tree are: linked, unlinked, put, swapped.
 
 use types::{Error, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments,
+    Arguments, CommandAnswer, Draft, View, answer_status,
     crush_tree::{item_by_name, location},
-    output::answer_status,
 };
-use crate::{
-    model::{
-        draft::Draft,
-        hierarchy::{self, edit, from_crush},
-    },
-    planning::view::View,
-};
+use crate::model::hierarchy::{self, edit, from_crush};
 
 /// Ceph: create entry or move existing entry for <name> <weight> at/to location <args>.
 pub(super) fn create_or_move(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

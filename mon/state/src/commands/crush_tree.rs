@@ -11,24 +11,17 @@ use replies::{
 };
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-    table::CONFIRM,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, table::CONFIRM};
 use crate::{
     model::{
         availability,
-        draft::Draft,
         hierarchy::{self, edit, from_crush},
         suggest::nearest,
     },
     planning::{
         erasure_profiles::{self, Profile},
         pins,
-        view::View,
     },
 };
 

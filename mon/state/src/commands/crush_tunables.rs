@@ -3,16 +3,9 @@
 use crush::Profile;
 use serde_json::json;
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::{draft::Draft, hierarchy::edit},
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
+use crate::model::hierarchy::edit;
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&describe(view)))

@@ -4,19 +4,11 @@ use crush::CrushMap;
 use replies::Decimal;
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    crush_tree::item_by_name,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, crush_tree::item_by_name};
 use crate::{
-    model::{
-        draft::Draft,
-        hierarchy::{edit, from_crush},
-    },
-    planning::view::{View, pool_by_name, pool_name},
+    model::hierarchy::{edit, from_crush},
+    planning::view::{pool_by_name, pool_name},
 };
 
 /// Ceph's id of the set that holds for all pools without one of their own.

@@ -8,21 +8,16 @@ use auth::{EntityKey, KeyringEntry, Service, ServiceKeys};
 use map::ClusterMap;
 use replies::auth::{Key, KeyStatus, PendingKey};
 use types::{EntityKind, EntityName, Error, Release, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments, auth as entities,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, auth as entities};
 use crate::{
     model::{
         credentials::{self, RotatingKeys},
         daemon_keys::{decode_keys, encode_keys, pending_state_key},
-        draft::Draft,
         entry::encode_versioned,
         state::reserved,
     },
-    planning::view::{self, View},
+    planning::view,
 };
 
 /// Names that a refusal lists.

@@ -6,18 +6,11 @@
 use map::{ClusterMap, Movement, Volume};
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::output::answer_json;
+use super::{CommandAnswer, Draft, View, answer_json};
 use crate::{
-    model::{
-        availability::{self, Outage},
-        draft::Draft,
-    },
-    planning::{
-        movement::{GROUPS_MAX, compare},
-        view::View,
-    },
+    model::availability::{self, Outage},
+    planning::movement::{GROUPS_MAX, compare},
 };
 
 fn volume_json(volume: Volume) -> Value {

@@ -8,17 +8,15 @@ use std::collections::BTreeSet;
 use auth::{Capabilities, CommandAccess, KeyringEntry, Permissions, Service};
 use serde_json::json;
 use types::{EntityKind, EntityName, Epoch, Error, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, auth as entities, daemon_keys, host_roles, output::answer_json};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, auth as entities, daemon_keys, host_roles};
 use crate::{
     model::{
         credentials,
         daemon_keys::{Enrollment, GATEWAY_ON_OSDS, enrollment_state_key, pending_state_key},
-        draft::Draft,
         state::reserved,
     },
-    planning::view::{self, View},
+    planning::view,
 };
 
 /// The longest host name that an OSD may report.

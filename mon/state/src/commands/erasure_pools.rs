@@ -6,12 +6,9 @@ use crush::{CrushMap, Step};
 use map::{Change, ClusterMap, Pool};
 use types::{Error, Result};
 
-use super::{Arguments, pool::rule_by_name, table::CONFIRM};
+use super::{Arguments, Draft, pool::rule_by_name, table::CONFIRM};
 use crate::{
-    model::{
-        availability,
-        draft::{Draft, preview},
-    },
+    model::{availability, draft::preview},
     planning::{
         erasure_profiles::{self, Profile},
         failure_domain,

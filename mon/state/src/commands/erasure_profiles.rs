@@ -2,19 +2,14 @@
 
 use map::ClusterMap;
 use types::{Error, Release, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments,
-    output::{answer_status, reply},
+    Arguments, CommandAnswer, Draft, View, answer_status, reply,
     table::{CONFIRM, FORCE},
 };
 use crate::{
-    model::{draft::Draft, hierarchy},
-    planning::{
-        erasure_profiles::{DEFAULT, FAILURE_DOMAIN, OSDS_PER_DOMAIN, Profile, all, check_gate, store, stored},
-        view::View,
-    },
+    model::hierarchy,
+    planning::erasure_profiles::{DEFAULT, FAILURE_DOMAIN, OSDS_PER_DOMAIN, Profile, all, check_gate, store, stored},
 };
 
 fn user<'m>(map: &'m ClusterMap, name: &str) -> Option<&'m str> {

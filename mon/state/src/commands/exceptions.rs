@@ -4,13 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use map::{Change, ClusterMap, Pool, UPMAP_ITEMS_PER_PG_MAX};
 use types::{EntityKind, Error, OsdId, PgId, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_status};
-use crate::{
-    model::{draft::Draft, location, spread::Spread},
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status};
+use crate::model::{location, spread::Spread};
 
 fn pool_of(map: &ClusterMap, pg: PgId) -> Result<&Arc<Pool>> {
     let pool = map.pools.get(&pg.pool).ok_or_else(|| Error::not_found(format!("pool {} does not exist", pg.pool)))?;

@@ -1,16 +1,12 @@
 //! Executes a changing command, with `--dry-run` and the availability guard if the command can change placement.
 
 use types::{EntityKind, EntityName, Error, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments, Handler, dry_run,
+    Arguments, CommandAnswer, Draft, Handler, View, dry_run,
     table::{CONFIRM, CommandSpec, DRY_RUN, DryRun},
 };
-use crate::{
-    model::{availability, draft::Draft},
-    planning::{shared_devices, view::View},
-};
+use crate::{model::availability, planning::shared_devices};
 
 /// The result of a changing command.
 pub(crate) enum Executed {

@@ -1,7 +1,7 @@
 //! The command table, with one file per family of commands.
 //!
-//! To add a command, add a `query` or a `change` to its family, state its permission and its `--dry-run` support, return a
-//! `Serialize` struct through `view::reply`, and use the command in a session under `tests/text`.
+//! To add a command, add a `query`, a `change` or a `placement` to its family, state its permission, return a `Serialize`
+//! struct through `reply`, and use the command in a session under `tests/text`.
 //!
 //! Argument names are those of Ceph's commands, so that scripts that send JSON keep working.
 

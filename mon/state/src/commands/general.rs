@@ -6,10 +6,8 @@ use map::ClusterMap;
 use replies::cluster::Fsid;
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, all, cluster_log, output::answer_json};
-use crate::planning::view::View;
+use super::{Arguments, CommandAnswer, View, all, answer_json, cluster_log};
 
 pub(super) fn fsid(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     Ok(answer_json(&Fsid { fsid: view.map.map().cluster.to_string() }))

@@ -5,21 +5,15 @@
 
 use replies::health::{Detail, Health, Summary};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
 use crate::{
     health::{self, Severity, checks},
     model::{
-        draft::Draft,
         entry::encode_json,
         mutes::{Mute, key, mutes},
         suggest::nearest,
     },
-    planning::view::View,
 };
 
 pub(crate) fn mute(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

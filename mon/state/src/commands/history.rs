@@ -2,10 +2,9 @@
 
 use map::ClusterMap;
 use types::{EntityName, Epoch, Error, ErrorCode, Result, Time};
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_status};
-use crate::{model::state::State, planning::view::View, reports::lineage::Lineage};
+use super::{Arguments, CommandAnswer, View, answer_status};
+use crate::{model::state::State, reports::lineage::Lineage};
 
 pub(crate) const PRESENT: &str = "mon check-history";
 

@@ -16,16 +16,14 @@ use protection::records::hosts::HOST_PREFIX;
 use records::{ALLOWED_ROLES, HOST_ASSIGNMENT, HOST_STATUS, Kind, MANAGED_CLUSTER};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use types::{EntityKind, EntityName, Error, Release, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments,
+    Arguments, CommandAnswer, Draft, View, answer_json, answer_status,
     enrollment::{self, Enrolled, host_entity, is_token},
-    output::{answer_json, answer_status},
 };
 use crate::{
-    model::{credentials, draft::Draft, entry::encode_json, state::State},
-    planning::view::{self, View, below},
+    model::{credentials, entry::encode_json, state::State},
+    planning::view::{self, below},
 };
 
 pub(crate) const SET: &str = "auth set-host-roles";

@@ -5,16 +5,9 @@
 
 use auth::{Capabilities, JoinToken, KeyringEntry, Service};
 use types::Result;
-use wire::CommandAnswer;
 
-use super::{Arguments, auth as entities, health_mute, output::answer_json};
-use crate::{
-    model::{
-        credentials::{encode_end, entity_end_key},
-        draft::Draft,
-    },
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, auth as entities, health_mute};
+use crate::model::credentials::{encode_end, entity_end_key};
 
 /// Long enough to walk to a rack, short enough to be forgotten.
 const TTL_DEFAULT: &str = "1h";

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use crush::CrushMap;
 use types::{Error, Release, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, crush_tree::item_by_name, enrollment, host_roles::may, output::answer_status};
+use super::{
+    Arguments, CommandAnswer, Draft, View, answer_status, crush_tree::item_by_name, enrollment, host_roles::may,
+};
 use crate::{
     model::{
-        draft::Draft,
         hierarchy::{ROOT, edit, from_crush, osds_below},
         location::{self, UNLOCATED},
     },
-    planning::{choose_tries, movement::GROUPS_MAX, pins, view::View},
+    planning::{choose_tries, movement::GROUPS_MAX, pins},
 };
 
 pub(crate) const ADD_HOST: &str = "osd crush add-host";

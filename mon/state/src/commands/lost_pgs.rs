@@ -1,10 +1,8 @@
 //! Records the loss of PGs, and the operator's acceptance (decision 0630).
 
 use types::{Error, PgId, Release, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_status};
-use crate::{model::draft::Draft, planning::view::View};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status};
 
 /// Records the loss of a PG if all daemons know such records.
 pub(super) fn record(draft: &mut Draft, pg: PgId) -> Result<()> {

@@ -5,18 +5,10 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use map::Change;
 use serde::{Deserialize, Serialize};
 use types::{Error, Release, Result};
-use wire::{CommandAnswer, CommandRequest};
+use wire::CommandRequest;
 
-use super::{
-    Arguments,
-    families::mgr::RELAYED,
-    output::{answer_status, answer_value},
-    parse,
-};
-use crate::{
-    model::{draft::Draft, entry::LogLevel},
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, answer_value, families::mgr::RELAYED, parse};
+use crate::model::entry::LogLevel;
 
 /// The leader's reply to a manager command that it has authorized and validated.
 #[derive(Serialize, Deserialize)]

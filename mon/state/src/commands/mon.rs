@@ -4,13 +4,10 @@ use map::ManagerEntry;
 use replies::mon::{Address, Addresses, Manager, MgrMap, MonMap, Monitor, QuorumStatus};
 use serde_json::json;
 use types::{Result, config_keys::DASHBOARD_URL};
-use wire::{CommandAnswer, CommandRequest};
+use wire::CommandRequest;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::planning::view::{View, monitor_name, quorum_names};
+use super::{Arguments, CommandAnswer, View, answer_json, answer_status};
+use crate::planning::view::{monitor_name, quorum_names};
 
 /// `mon stat` for daemons that the map does not list. The leader notes the sender's release for `versions`.
 pub(crate) const WATCH: &str = "mon watch";

@@ -5,16 +5,9 @@ use std::{collections::BTreeSet, net::SocketAddr};
 use map::{Change, ClusterMap, MonitorEntry};
 use replies::mon::Joined;
 use types::{EntityKind, EntityName, Error, MonId, MonUuid, Result, Uuid};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::{draft::Draft, roster::Roster},
-    planning::view::{View, monitor_name},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
+use crate::{model::roster::Roster, planning::view::monitor_name};
 
 /// Monitors of one cluster. More would only make each agreement slower; Ceph's users run at most seven.
 pub const MONITORS_MAX: usize = 15;

@@ -9,16 +9,9 @@ use replies::{
 };
 use serde_json::{Value, json};
 use types::{OsdId, Result, StoreUsage};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments, df,
-    output::{add_keys, answer_json},
-};
-use crate::{
-    model::hierarchy,
-    planning::{usage, view::View},
-};
+use super::{Arguments, CommandAnswer, View, answer_json, df, output::add_keys};
+use crate::{model::hierarchy, planning::usage};
 
 const BILLION: u64 = 1_000_000_000;
 

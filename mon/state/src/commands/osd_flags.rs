@@ -7,13 +7,9 @@ use std::collections::BTreeSet;
 
 use map::{Change, ClusterFlags, ClusterMap};
 use types::{Error, OsdId, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, arguments::parse_osd, output::answer_status};
-use crate::{
-    model::{draft::Draft, hierarchy::osds_below},
-    planning::view::View,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, arguments::parse_osd};
+use crate::model::hierarchy::osds_below;
 
 /// The flags that an OSD can have for itself.
 const OWN: [ClusterFlags; 4] = [ClusterFlags::NOUP, ClusterFlags::NODOWN, ClusterFlags::NOIN, ClusterFlags::NOOUT];

@@ -7,19 +7,15 @@ use protection::{Copies, Verdict};
 use replies::osd::{Latencies, OsdMetadata, OsdPerf, OsdStat, PerfInfo, PerfInfos};
 use serde_json::json;
 use types::{Error, OsdId, PgId, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments,
-    output::{answer_json, answer_value, items, object, reply},
-    pg,
+    Arguments, CommandAnswer, View, answer_json, answer_value,
+    output::{items, object},
+    pg, reply,
 };
 use crate::{
     model::hierarchy,
-    planning::{
-        failure, topology,
-        view::{View, is_unreported},
-    },
+    planning::{failure, topology, view::is_unreported},
 };
 
 pub(super) fn counts(map: &ClusterMap) -> OsdStat {

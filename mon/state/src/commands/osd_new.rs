@@ -3,13 +3,9 @@
 use map::Change;
 use replies::osd::NewOsd;
 use types::{Error, OsdUuid, Result, Uuid, limits};
-use wire::CommandAnswer;
 
-use super::{Arguments, enrollment, output::reply};
-use crate::{
-    model::draft::Draft,
-    planning::{shared_devices, view::View},
-};
+use super::{Arguments, CommandAnswer, Draft, View, enrollment, reply};
+use crate::planning::shared_devices;
 
 /// Ceph: "Create a new OSD". The OSD is out and down until it introduces itself.
 pub(super) fn new(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

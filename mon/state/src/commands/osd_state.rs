@@ -4,15 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use map::{Change, ClusterFlags, Death, FullRatios, Weight};
 use types::{Error, OsdId, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, osd_look, output::answer_status};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, osd_look};
 use crate::{
-    model::{
-        draft::{Draft, osd_state},
-        hierarchy,
-    },
-    planning::{former_weights, view::View},
+    model::{draft::osd_state, hierarchy},
+    planning::former_weights,
 };
 
 /// Joins what happened to each of several OSDs into one sentence.

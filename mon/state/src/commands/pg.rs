@@ -6,16 +6,10 @@ use map::{Change, ClusterMap, HOLE, PgCondition, Placement, Pool};
 use replies::pg::{Pg, PgSums};
 use serde_json::{Value, json};
 use types::{Error, ObjectName, OsdId, PgId, Result, limits};
-use wire::{CommandAnswer, PgStateFlags, PgStatistics};
+use wire::{PgStateFlags, PgStatistics};
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-};
-use crate::{
-    model::draft::Draft,
-    planning::view::{View, is_unreported, pool_by_name},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
+use crate::planning::view::{is_unreported, pool_by_name};
 
 /// What a set looks like in JSON: a hole is Ceph's 2147483647.
 const NONE: u32 = 0x7fff_ffff;

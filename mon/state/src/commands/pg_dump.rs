@@ -6,14 +6,9 @@ use map::views::timestamp;
 use replies::pg::Pg;
 use serde_json::{Value, json};
 use types::{OsdId, PoolId, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{add_keys, answer_json},
-    pg, pool_activity,
-};
-use crate::planning::{usage, view::View};
+use super::{Arguments, CommandAnswer, View, answer_json, output::add_keys, pg, pool_activity};
+use crate::planning::usage;
 
 pub(super) const SECTIONS: &[&str] = &["all", "pgs", "pgs_brief", "pools", "osds"];
 

@@ -2,10 +2,9 @@
 
 use replies::pg::{Pg, StuckPgs};
 use types::{Error, OsdId, Result};
-use wire::{CommandAnswer, PgStateFlags};
+use wire::PgStateFlags;
 
-use super::{Arguments, output::answer_json, pg};
-use crate::planning::view::View;
+use super::{Arguments, CommandAnswer, View, answer_json, pg};
 
 /// What a row must be to be shown.
 struct Filter<'a> {

@@ -12,15 +12,12 @@ use map::{
 use protection::Stage;
 use serde_json::{Value, json};
 use types::{Error, Release, Result, limits, parse_size};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments, erasure_pools,
-    output::{answer_json, answer_status, answer_value},
-    pool_users,
+    Arguments, CommandAnswer, Draft, View, answer_json, answer_status, answer_value, erasure_pools, pool_users,
 };
 use crate::{
-    model::{draft::Draft, hierarchy, suggest::nearest},
+    model::{hierarchy, suggest::nearest},
     planning::{
         autoscale::{self, Wishes},
         failure_domain::{self, Domain, Wish},
@@ -28,7 +25,7 @@ use crate::{
             DEFAULT_RULE, aim_at_pg_num, blank, check_pgs_may_change, check_pgs_per_osd, check_size_may_change, remove,
             resize,
         },
-        view::{View, pool_by_name},
+        view::pool_by_name,
     },
 };
 

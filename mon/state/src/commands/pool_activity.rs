@@ -3,16 +3,10 @@
 use replies::Decimal;
 use serde_json::{Value, json};
 use types::{PoolId, Result};
-use wire::{CommandAnswer, PoolActivity};
+use wire::PoolActivity;
 
-use super::{
-    Arguments,
-    output::{add_keys, answer_json},
-};
-use crate::planning::{
-    usage,
-    view::{View, pool_by_name},
-};
+use super::{Arguments, CommandAnswer, View, answer_json, output::add_keys};
+use crate::planning::{usage, view::pool_by_name};
 
 pub(super) fn activity<'v>(view: &'v View<'_>, pool: PoolId) -> Option<&'v PoolActivity> {
     view.fresh_digest().and(view.memory.space.pools.get(&pool))

@@ -10,14 +10,10 @@ use std::sync::Arc;
 use map::{Change, Pool, PoolFlags};
 use replies::pool::SnapshotChange;
 use types::{Epoch, Error, Release, Result, SnapshotId, limits};
-use wire::CommandAnswer;
 
 use self::owners::Removal;
-use super::{Arguments, output::answer_json};
-use crate::{
-    model::draft::Draft,
-    planning::view::{View, pool_by_name},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_json};
+use crate::planning::view::pool_by_name;
 
 /// Bytes of the names of all snapshots of one pool. With [`REMOVED_RANGES_MAX`] a pool's record stays within the map's
 /// bound of 1 MiB.

@@ -5,19 +5,11 @@ use std::time::Duration;
 use map::{ClusterMap, Pool, fs::FsMap};
 use replies::pool::PoolUse;
 use types::{Error, ErrorCode, JOBS_POOL, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-    table::FORCE,
-};
+use super::{Arguments, CommandAnswer, View, answer_json, answer_status, table::FORCE};
 use crate::{
     model::gateways::{S3_POOLS, s3_metadata_pool},
-    planning::{
-        s3_pools::s3_pools,
-        view::{View, pool_by_name},
-    },
+    planning::{s3_pools::s3_pools, view::pool_by_name},
 };
 
 pub(crate) const ANNOUNCE: &str = "mon announce";

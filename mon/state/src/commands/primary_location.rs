@@ -3,16 +3,9 @@
 use map::Weight;
 use serde_json::json;
 use types::{Error, OsdId, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_status, reply},
-};
-use crate::{
-    model::{draft::Draft, hierarchy},
-    planning::{primary_location, view::View},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, reply};
+use crate::{model::hierarchy, planning::primary_location};
 
 pub(super) fn get(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let name = primary_location::preferred(view.state)?.and_then(|bucket| view.map.crush.name(bucket));

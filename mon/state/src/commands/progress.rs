@@ -7,10 +7,9 @@ use replies::{
     pg::{PgProgress, Progress, ProgressEvent},
 };
 use types::Result;
-use wire::{CommandAnswer, CopyProgress};
+use wire::CopyProgress;
 
-use super::{Arguments, output::answer_json};
-use crate::planning::view::View;
+use super::{Arguments, CommandAnswer, View, answer_json};
 
 /// Ceph names events by random ids; there is one at most, so that a word is enough.
 const COPYING: &str = "copying";

@@ -7,23 +7,19 @@ use protection::{
 };
 use serde::Serialize;
 use types::{Error, PoolId, Release, Result};
-use wire::CommandAnswer;
 
 use super::{
-    Arguments,
-    output::{answer_status, answer_value, reply, short_list},
-    table::DRY_RUN,
+    Arguments, CommandAnswer, Draft, View, answer_status, answer_value, output::short_list, reply, table::DRY_RUN,
 };
 use crate::{
     health::goal::shortfalls,
-    model::draft::{Draft, preview},
+    model::draft::preview,
     planning::{
         movement,
         planner::{self, Request},
         protection::{Record, conclude},
         topology::{Hardware, hardware},
         usage,
-        view::View,
     },
 };
 

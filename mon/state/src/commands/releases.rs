@@ -5,19 +5,10 @@ use std::collections::BTreeMap;
 use map::Change;
 use serde::Serialize;
 use types::{EntityKind, Error, Release, Result};
-use wire::{CommandAnswer, CommandRequest};
+use wire::CommandRequest;
 
-use super::{
-    Arguments,
-    output::{answer_status, reply, short_list},
-    parse,
-    table::CONFIRM,
-};
-use crate::{
-    model::draft::Draft,
-    planning::view::View,
-    reports::releases::{RunningDaemon, ServiceKind},
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, output::short_list, parse, reply, table::CONFIRM};
+use crate::reports::releases::{RunningDaemon, ServiceKind};
 
 /// Maximum number of daemons that an error message names.
 const NAMED_MAX: usize = 8;

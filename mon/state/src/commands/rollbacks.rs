@@ -1,14 +1,9 @@
 //! `osd accept-rollback` (decision 0621).
 
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_status};
-use crate::{
-    model::{draft::Draft, entry::encode_json},
-    planning::view::View,
-    reports::rollbacks::load,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status};
+use crate::{model::entry::encode_json, reports::rollbacks::load};
 
 /// The OSD need not exist any more, because its record outlasts it.
 pub(crate) fn accept(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -5,13 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use replies::status::{self, ServiceDaemons};
 use serde::Serialize;
 use types::Result;
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_value};
-use crate::{
-    planning::view::View,
-    reports::service_map::{Daemon, LIFETIME},
-};
+use super::{Arguments, CommandAnswer, View, answer_value};
+use crate::reports::service_map::{Daemon, LIFETIME};
 
 pub(crate) const BEACON: &str = "service beacon";
 

@@ -1,18 +1,11 @@
 //! Commands about OSDs that share a device (decision 0510).
 
 use types::{Error, OsdId, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_status, reply},
-};
+use super::{Arguments, CommandAnswer, View, answer_status, reply};
 use crate::{
     model::hierarchy,
-    planning::{
-        shared_devices::{Rules, SharedDevice, check_release, devices, records},
-        view::View,
-    },
+    planning::shared_devices::{Rules, SharedDevice, check_release, devices, records},
 };
 
 pub(crate) fn list(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

@@ -7,15 +7,11 @@ use std::collections::BTreeMap;
 use map::Pool;
 use replies::pool::PoolSnapshot;
 use types::{Error, Release, Result, SnapshotId};
-use wire::CommandAnswer;
 
-use super::{Arguments, output::answer_value};
+use super::{Arguments, CommandAnswer, Draft, View, answer_value};
 use crate::{
-    model::{draft::Draft, entry::encode_json},
-    planning::{
-        snapshot_records::times_key,
-        view::{View, pool_by_name},
-    },
+    model::entry::encode_json,
+    planning::{snapshot_records::times_key, view::pool_by_name},
 };
 
 fn decode(stored: Option<&bytes::Bytes>) -> Result<BTreeMap<u64, u64>> {

@@ -7,10 +7,8 @@ use auth::Permissions;
 use map::ClusterFlags;
 use replies::commands::{Argument, Description, Effect};
 use types::Result;
-use wire::CommandAnswer;
 
-use super::arguments::Arguments;
-use crate::{model::draft::Draft, planning::view::View};
+use super::{CommandAnswer, Draft, View, arguments::Arguments};
 
 /// What an argument may hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -147,24 +145,27 @@ pub(crate) const fn query(
     CommandSpec { prefix, arguments, permission, dry_run: DryRun::No, effect, help, handler: Handler::Query(handler) }
 }
 
-/// Declares a command that changes the replicated state.
+/// Declares a command that changes the replicated state, but cannot change data placement.
 pub(crate) const fn change(
     prefix: &'static str,
     arguments: &'static [ArgumentSpec],
     permission: Permission,
-    dry_run: DryRun,
     help: &'static str,
     handler: fn(&View<'_>, &mut Draft, &Arguments) -> Result<CommandAnswer>,
 ) -> CommandSpec {
-    CommandSpec {
-        prefix,
-        arguments,
-        permission,
-        dry_run,
-        effect: Effect::Changes,
-        help,
-        handler: Handler::Change(handler),
-    }
+    let (dry_run, effect) = (DryRun::No, Effect::Changes);
+    CommandSpec { prefix, arguments, permission, dry_run, effect, help, handler: Handler::Change(handler) }
+}
+
+/// Declares a command that can change data placement; see [`DryRun::Placement`].
+pub(crate) const fn placement(
+    prefix: &'static str,
+    arguments: &'static [ArgumentSpec],
+    permission: Permission,
+    help: &'static str,
+    handler: fn(&View<'_>, &mut Draft, &Arguments) -> Result<CommandAnswer>,
+) -> CommandSpec {
+    CommandSpec { dry_run: DryRun::Placement, ..change(prefix, arguments, permission, help, handler) }
 }
 
 /// Any short text.
@@ -176,7 +177,7 @@ pub(crate) const FORCE: ArgumentSpec = may("force", ArgumentKind::Confirm);
 /// `--yes-i-really-really-mean-it`.
 pub(crate) const CONFIRM_TWICE: ArgumentSpec = may("yes_i_really_really_mean_it", ArgumentKind::Confirm);
 
-/// `--dry-run`. Commands do not list it; they state a [`DryRun`].
+/// `--dry-run`. Commands do not list it; [`placement`] adds it.
 pub(crate) const DRY_RUN: ArgumentSpec = may("dry_run", ArgumentKind::Confirm);
 
 impl ArgumentKind {
@@ -237,6 +238,11 @@ impl CommandSpec {
     /// Declares that the command only adds to the cluster.
     pub const fn creates(self) -> Self {
         Self { effect: Effect::Creates, ..self }
+    }
+
+    /// Makes a [`placement`] command [`DryRun::Explained`].
+    pub const fn explained(self) -> Self {
+        Self { dry_run: DryRun::Explained, ..self }
     }
 
     /// The declared arguments, and the flags that [`DryRun::Placement`] adds.

@@ -4,17 +4,11 @@ use map::views::timestamp;
 use replies::Decimal;
 use serde_json::{Value, json};
 use types::{Error, Result};
-use wire::CommandAnswer;
 
-use super::{
-    Arguments,
-    output::{answer_status, reply},
-    table::CONFIRM,
-};
+use super::{Arguments, CommandAnswer, Draft, View, answer_status, reply, table::CONFIRM};
 use crate::{
     health::time::{MON_SKEW_MS_MAX, unconfirmed_step},
-    model::draft::Draft,
-    planning::view::{self, View},
+    planning::view,
 };
 
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {

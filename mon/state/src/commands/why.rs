@@ -6,16 +6,13 @@
 use map::{ClusterFlags, Pool, PoolFlags};
 use replies::cluster::Finding;
 use types::{Error, ObjectName, OsdId, PgId, Result};
-use wire::{CommandAnswer, PgStateFlags, PgStatistics};
+use wire::{PgStateFlags, PgStatistics};
 
-use super::{Arguments, arguments::parse_osd, cluster_log, output::answer_value};
+use super::{Arguments, CommandAnswer, View, answer_value, arguments::parse_osd, cluster_log};
 use crate::{
-    health::{self},
+    health,
     model::{availability, hierarchy},
-    planning::{
-        usage,
-        view::{View, pool_by_name},
-    },
+    planning::{usage, view::pool_by_name},
 };
 
 /// Lines of the cluster log that are shown as evidence.

@@ -4,7 +4,7 @@ use crate::commands::{
     blocklist,
     table::{
         ArgumentKind::{Client, Confirm, Integer},
-        CommandSpec, DryRun, change, may, need, query, read, write,
+        CommandSpec, change, may, need, query, read, write,
     },
 };
 
@@ -13,7 +13,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd blocklist add",
         &[need("client", Client), may("expire", Integer { min: 1, max: 365 * 24 * 3600 }), may("permanent", Confirm)],
         write("osd"),
-        DryRun::No,
         "Blocklist a client for the given number of seconds, or permanently",
         blocklist::add,
     ),
@@ -21,7 +20,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd blocklist rm",
         &[need("client", Client)],
         write("osd"),
-        DryRun::No,
         "Remove a client from the blocklist",
         blocklist::rm,
     ),

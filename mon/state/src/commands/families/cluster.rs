@@ -5,7 +5,7 @@ use crate::{
         cluster_log, df, general, health_mute, progress, protection, releases, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Osds, Phrase},
-            CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+            CommandSpec, TEXT, change, may, need, placement, query, read, write,
         },
         time, why,
     },
@@ -39,7 +39,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "health mute",
         &[need("code", TEXT), may("ttl", TEXT), may("sticky", Confirm)],
         write("health"),
-        DryRun::No,
         "Mute a health check for a duration such as 4h, or until it clears or gets worse",
         health_mute::mute,
     ),
@@ -47,7 +46,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "health unmute",
         &[may("code", TEXT)],
         write("health"),
-        DryRun::No,
         "Unmute one health check, or all of them",
         health_mute::unmute,
     ),
@@ -58,36 +56,33 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show which failures the cluster survives now, and whether that meets its goal",
         protection::show,
     ),
-    change(
+    placement(
         "protection set",
         &[need("goal", Choice(protection::GOALS)), may("erasure", Confirm)],
         write("osd"),
-        DryRun::Explained,
         "Set the largest failure that must lose no data, and move the data of managed pools accordingly; S3 data is \
          erasure-coded with --erasure, and replicated without it",
         protection::set,
-    ),
-    change(
+    )
+    .explained(),
+    placement(
         "protection grow",
         &[need("size", Integer { min: 2, max: 3 })],
         write("osd"),
-        DryRun::Placement,
         "Add one replica to the default size and its pools, if the OSDs can hold it; `ika up` runs this",
         protection::grow,
     ),
-    change(
+    placement(
         "protection shrink",
         &[need("size", Integer { min: 1, max: 2 })],
         write("osd"),
-        DryRun::Placement,
         "Lower the replica count of managed pools until there are more OSDs",
         protection::shrink,
     ),
-    change(
+    placement(
         "protection drain",
         &[need("ids", Osds), may("preview", Confirm)],
         write("osd"),
-        DryRun::Placement,
         "Drain OSDs and lower the replica count together, if too few OSDs remain and the goal allows it; `host drain` \
          runs this",
         protection::drain,
@@ -127,14 +122,7 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show the most recent entries of the cluster log; the channel `audit` requires `x`",
         cluster_log::last,
     ),
-    change(
-        "log",
-        &[need("logtext", Phrase)],
-        write("log"),
-        DryRun::No,
-        "Write a message to the cluster log",
-        cluster_log::write,
-    ),
+    change("log", &[need("logtext", Phrase)], write("log"), "Write a message to the cluster log", cluster_log::write),
     query(
         "get_command_descriptions",
         &[],

@@ -4,7 +4,7 @@ use crate::commands::{
     crush_classes, crush_places, crush_tree, crush_tunables, crush_weight_sets, location,
     table::{
         ArgumentKind::{Choice, Confirm, Decimal, Integer, Osd, Osds, Pool, Words},
-        CommandSpec, DryRun, TEXT, change, may, need, query, read, write,
+        CommandSpec, TEXT, change, may, need, placement, query, read, write,
     },
 };
 
@@ -21,195 +21,173 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show one CRUSH rule, or all rules",
         crush_tree::rule_dump,
     ),
-    change(
+    placement(
         "osd crush rule create-replicated",
         &[need("name", TEXT), need("root", TEXT), need("type", TEXT), may("class", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Create a rule that places each replica in a different bucket of the given type",
         crush_tree::rule_create_replicated,
     ),
-    change(
+    placement(
         "osd crush rule create-stretch",
         &[need("name", TEXT), need("root", TEXT), need("type", TEXT), may("class", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Create a rule that places replicas on two hosts in each bucket of the given type",
         crush_tree::rule_create_stretch,
     ),
-    change(
+    placement(
         "osd crush rule rm",
         &[need("name", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Remove a CRUSH rule that no pool uses",
         crush_tree::rule_rm,
     ),
-    change(
+    placement(
         "osd crush rule rename",
         &[need("srcname", TEXT), need("dstname", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Rename a CRUSH rule",
         crush_tree::rule_rename,
     ),
-    change(
+    placement(
         "osd crush rule set-msr-version",
         &[need("name", TEXT), need("version", Integer { min: 1, max: 2 })],
         write("osd"),
-        DryRun::Explained,
         "Choose the algorithm of a multi-step retry rule, and keep complete PGs where they are; version 2 is Ceph's",
         crush_tree::rule_set_msr_version,
-    ),
+    )
+    .explained(),
     change(
         location::ADD_HOST,
         &[need("host", TEXT), may("location", TEXT), may("create_location", Confirm), may("preview", Confirm)],
         write("osd"),
-        DryRun::No,
         "Give a new host a location such as room=a,rack=r1; `ika join` runs this",
         location::add_host,
     ),
-    change(
+    placement(
         "osd crush move-hosts",
         &[need("location", TEXT), need("hosts", Words), may("create_location", Confirm)],
         write("osd"),
-        DryRun::Explained,
         "Move hosts to a location such as room=a,rack=r1, and move only the data that the pools' rules require",
         location::move_hosts,
-    ),
-    change(
+    )
+    .explained(),
+    placement(
         "osd crush add-bucket",
         &[need("name", TEXT), need("type", TEXT), may("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Create a bucket, optionally at a CRUSH location such as root=default",
         crush_tree::add_bucket,
     ),
-    change(
+    placement(
         "osd crush move",
         &[need("name", TEXT), need("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Move a bucket or an OSD to a CRUSH location such as rack=r1 root=default",
         crush_tree::move_item,
     ),
-    change(
+    placement(
         "osd crush set",
         &[need("id", Osd), need("weight", Decimal { max: CRUSH_WEIGHT_MAX }), need("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Set the CRUSH weight and location of an OSD",
         crush_tree::set_item,
     ),
-    change(
+    placement(
         "osd crush reweight",
         &[need("name", TEXT), need("weight", Decimal { max: CRUSH_WEIGHT_MAX })],
         write("osd"),
-        DryRun::Placement,
         "Set the CRUSH weight of an OSD",
         crush_tree::reweight,
     ),
-    change(
+    placement(
         "osd crush reweight-subtree",
         &[need("name", TEXT), need("weight", Decimal { max: CRUSH_WEIGHT_MAX })],
         write("osd"),
-        DryRun::Placement,
         "Set the CRUSH weight of every OSD below a bucket",
         crush_tree::reweight_subtree,
     ),
-    change(
+    placement(
         "osd crush rm",
         &[need("name", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Remove an OSD or an empty bucket from the CRUSH hierarchy",
         crush_tree::rm,
     ),
-    change(
+    placement(
         "osd crush remove",
         &[need("name", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Remove an OSD or an empty bucket from the CRUSH hierarchy (alias of `osd crush rm`)",
         crush_tree::rm,
     ),
-    change(
+    placement(
         "osd crush rename-bucket",
         &[need("srcname", TEXT), need("dstname", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Rename a bucket",
         crush_tree::rename_bucket,
     ),
-    change(
+    placement(
         "osd crush set-device-class",
         &[need("class", TEXT), need("ids", Osds)],
         write("osd"),
-        DryRun::Placement,
         "Set the device class of OSDs",
         crush_tree::set_device_class,
     ),
-    change(
+    placement(
         "osd crush rm-device-class",
         &[need("ids", Osds)],
         write("osd"),
-        DryRun::Placement,
         "Clear the device class of OSDs",
         crush_tree::rm_device_class,
     ),
-    change(
+    placement(
         "osd crush create-or-move",
         &[need("id", Osd), need("weight", Decimal { max: CRUSH_WEIGHT_MAX }), need("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Move an OSD to a CRUSH location; the weight applies only if the OSD is new",
         crush_places::create_or_move,
     ),
-    change(
+    placement(
         "osd crush add",
         &[need("id", Osd), need("weight", Decimal { max: CRUSH_WEIGHT_MAX }), need("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Add an OSD at a CRUSH location with the given weight",
         crush_tree::set_item,
     ),
-    change(
+    placement(
         "osd crush link",
         &[need("name", TEXT), need("args", Words)],
         write("osd"),
-        DryRun::Placement,
         "Link a bucket at an additional CRUSH location such as root=fast",
         crush_places::link,
     ),
-    change(
+    placement(
         "osd crush unlink",
         &[need("name", TEXT), may("ancestor", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Unlink an item from one ancestor, or from all its parents",
         crush_places::unlink,
     ),
-    change(
+    placement(
         "osd crush swap-bucket",
         &[need("source", TEXT), need("dest", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Swap the contents of two buckets",
         crush_places::swap_bucket,
     ),
-    change(
+    placement(
         "osd crush rule create-simple",
         &[need("name", TEXT), need("root", TEXT), need("type", TEXT), may("mode", Choice(&["firstn", "indep"]))],
         write("osd"),
-        DryRun::Placement,
         "Create a rule that places each replica or shard in a different bucket of the given type",
         crush_tree::rule_create_simple,
     ),
-    change(
+    placement(
         "osd crush rule create-erasure",
         &[need("name", TEXT), may("profile", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Create a rule that places shards as an erasure code profile says",
         crush_tree::rule_create_erasure,
     ),
@@ -220,28 +198,25 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "List the OSDs of a device class",
         crush_classes::ls_osd,
     ),
-    change(
+    placement(
         "osd crush class create",
         &[need("class", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Create a device class",
         crush_classes::create,
     )
     .creates(),
-    change(
+    placement(
         "osd crush class rm",
         &[need("class", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Remove a device class that no rule uses",
         crush_classes::rm,
     ),
-    change(
+    placement(
         "osd crush class rename",
         &[need("srcname", TEXT), need("dstname", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Rename a device class",
         crush_classes::rename,
     ),
@@ -253,22 +228,20 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         crush_classes::get_device_class,
     ),
     query("osd crush show-tunables", &[], read("osd"), "Show the CRUSH tunables", crush_tunables::show),
-    change(
+    placement(
         "osd crush tunables",
         &[need(
             "profile",
             Choice(&["legacy", "argonaut", "bobtail", "firefly", "hammer", "jewel", "optimal", "default"]),
         )],
         write("osd"),
-        DryRun::Placement,
         "Set the CRUSH tunables to the profile of a Ceph release",
         crush_tunables::set_profile,
     ),
-    change(
+    placement(
         "osd crush set-tunable",
         &[need("tunable", Choice(&["straw_calc_version"])), need("value", Integer { min: 0, max: 1 })],
         write("osd"),
-        DryRun::Placement,
         "Set a CRUSH tunable",
         crush_tunables::set_one,
     ),
@@ -281,62 +254,55 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
     ),
     query("osd crush weight-set ls", &[], read("osd"), "List the weight sets", crush_weight_sets::ls),
     query("osd crush weight-set dump", &[], read("osd"), "Show the weight sets", crush_weight_sets::dump),
-    change(
+    placement(
         "osd crush weight-set create-compat",
         &[],
         write("osd"),
-        DryRun::Placement,
         "Create the compat weight set, which applies to all pools",
         crush_weight_sets::create_compat,
     ),
-    change(
+    placement(
         "osd crush weight-set create",
         &[need("pool", Pool), need("mode", Choice(&["flat", "positional"]))],
         write("osd"),
-        DryRun::Placement,
         "Create a weight set for a pool",
         crush_weight_sets::create,
     )
     .creates(),
-    change(
+    placement(
         "osd crush weight-set rm-compat",
         &[],
         write("osd"),
-        DryRun::Placement,
         "Remove the compat weight set",
         crush_weight_sets::rm_compat,
     ),
-    change(
+    placement(
         "osd crush weight-set rm",
         &[need("pool", Pool)],
         write("osd"),
-        DryRun::Placement,
         "Remove the weight set of a pool",
         crush_weight_sets::rm,
     ),
-    change(
+    placement(
         "osd crush weight-set reweight-compat",
         &[need("item", TEXT), need("weight", Decimal { max: CRUSH_WEIGHT_MAX })],
         write("osd"),
-        DryRun::Placement,
         "Set the weight of an item in the compat weight set",
         crush_weight_sets::reweight_compat,
     ),
-    change(
+    placement(
         "osd crush weight-set reweight",
         &[need("pool", Pool), need("item", TEXT), need("weight", Words)],
         write("osd"),
-        DryRun::Placement,
         "Set the weight of an item in a pool's weight set: one weight, or one per position",
         crush_weight_sets::reweight,
     ),
     query("osd crush class ls", &[], read("osd"), "List the device classes", crush_tree::class_ls),
     query("osd getcrushmap", &[], read("osd"), "Export the CRUSH map in Ceph's binary format", crush_tree::getcrushmap),
-    change(
+    placement(
         "osd setcrushmap",
         &[],
         write("osd"),
-        DryRun::Placement,
         "Replace the CRUSH map with the binary or text map given with -i",
         crush_tree::setcrushmap,
     ),

@@ -2,7 +2,7 @@
 
 use crate::commands::table::{
     ArgumentKind::{self, Text, Words},
-    CONFIRM, CommandSpec, DryRun, FORCE, change, may, need, query, read, write,
+    CONFIRM, CommandSpec, FORCE, change, may, need, query, read, write,
 };
 
 const NAME: ArgumentKind = Text { bytes_max: 64 };
@@ -12,7 +12,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd erasure-code-profile set",
         &[need("name", NAME), may("profile", Words), FORCE, CONFIRM],
         write("osd"),
-        DryRun::No,
         "Create an erasure code profile from settings such as k=4 m=2 crush-failure-domain=host",
         crate::commands::erasure_profiles::set,
     ),
@@ -34,7 +33,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd erasure-code-profile rm",
         &[need("name", NAME)],
         write("osd"),
-        DryRun::No,
         "Remove an erasure code profile that no pool uses",
         crate::commands::erasure_profiles::rm,
     ),

@@ -4,7 +4,7 @@ use crate::commands::{
     mgr,
     table::{
         ArgumentKind::{Choice, Integer, Phrase, Words},
-        CommandSpec, DryRun, Permission, TEXT, change, may, need, query, read, write,
+        CommandSpec, Permission, TEXT, change, may, need, query, read, write,
     },
 };
 
@@ -12,7 +12,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[change(
     "mgr fail",
     &[may("who", TEXT)],
     write("mgr"),
-    DryRun::No,
     "Make a standby manager active in place of the active one",
     mgr::fail,
 )];

@@ -4,7 +4,7 @@ use crate::commands::{
     lost_pgs, pg, pg_dump, pg_lists,
     table::{
         ArgumentKind::{Choice, Osd, Pg, Pool, Words},
-        CONFIRM, CommandSpec, DryRun, change, may, need, query, read, write,
+        CONFIRM, CommandSpec, change, may, need, query, read, write,
     },
 };
 
@@ -58,7 +58,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "pg accept-loss",
         &[need("pgid", Pg), CONFIRM],
         write("osd"),
-        DryRun::No,
         "Accept the loss of a recreated PG; its lost parts of files and images then read as zeros",
         lost_pgs::accept,
     ),
@@ -66,7 +65,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "pg record-loss",
         &[need("pgid", Pg)],
         write("osd"),
-        DryRun::No,
         "Record that a PG has lost objects, so that their parts of files and images fail instead of reading as zeros",
         lost_pgs::record_objects,
     ),

@@ -6,7 +6,7 @@ use crate::commands::{
     autoscale, pool, pool_activity, pool_snapshots, snapshot_times,
     table::{
         ArgumentKind::{self, Choice, Integer, Pool, Text},
-        CONFIRM, CONFIRM_TWICE, CommandSpec, DryRun, FORCE, TEXT, change, may, need, query, read, write,
+        CONFIRM, CONFIRM_TWICE, CommandSpec, FORCE, TEXT, change, may, need, placement, query, read, write,
     },
 };
 
@@ -17,7 +17,7 @@ const SNAPSHOT_NAME: ArgumentKind = Text { bytes_max: limits::SNAPSHOT_NAME_BYTE
 const APPLICATION_TEXT: ArgumentKind = Text { bytes_max: 128 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    change(
+    placement(
         "osd pool create",
         &[
             need("pool", POOL_NAME),
@@ -31,7 +31,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
             may("autoscale_mode", Choice(&["off", "warn", "on"])),
         ],
         write("osd"),
-        DryRun::Placement,
         "Create a pool",
         pool::create,
     )
@@ -48,7 +47,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool rm",
         &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE, FORCE],
         write("osd"),
-        DryRun::No,
         "Remove a pool and all its data",
         pool::rm,
     ),
@@ -56,7 +54,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool delete",
         &[need("pool", Pool), may("pool2", Pool), CONFIRM_TWICE, FORCE],
         write("osd"),
-        DryRun::No,
         "Remove a pool and all its data (alias of `osd pool rm`)",
         pool::rm,
     ),
@@ -64,7 +61,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool rename",
         &[need("srcpool", Pool), need("destpool", POOL_NAME), FORCE],
         write("osd"),
-        DryRun::No,
         "Rename a pool",
         pool::rename,
     ),
@@ -75,11 +71,10 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show one setting of a pool, or `all`",
         pool::get,
     ),
-    change(
+    placement(
         "osd pool set",
         &[need("pool", Pool), need("var", TEXT), need("val", TEXT)],
         write("osd"),
-        DryRun::Placement,
         "Change a setting of a pool",
         pool::set,
     ),
@@ -87,7 +82,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool set-quota",
         &[need("pool", Pool), need("field", Choice(&["max_objects", "max_bytes"])), need("val", TEXT)],
         write("osd"),
-        DryRun::No,
         "Set the quota of a pool in objects, or in bytes such as 10G; 0 removes the quota",
         pool::set_quota,
     ),
@@ -110,7 +104,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool mksnap",
         &[need("pool", Pool), need("snap", SNAPSHOT_NAME), FORCE],
         write("osd"),
-        DryRun::No,
         "Create a named snapshot of a pool",
         pool_snapshots::make_named,
     ),
@@ -125,7 +118,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool rmsnap",
         &[need("pool", Pool), need("snap", SNAPSHOT_NAME)],
         write("osd"),
-        DryRun::No,
         "Remove a named snapshot of a pool; its space is reclaimed in the background",
         pool_snapshots::remove_named,
     ),
@@ -133,7 +125,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool self-managed-snap create",
         &[need("pool", Pool)],
         write("osd"),
-        DryRun::No,
         "Allocate the ID of a new self-managed snapshot",
         pool_snapshots::make_numbered,
     )
@@ -142,7 +133,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool self-managed-snap rm",
         &[need("pool", Pool), need("snapid", SNAPSHOT)],
         write("osd"),
-        DryRun::No,
         "Remove a self-managed snapshot; its space is reclaimed in the background",
         pool_snapshots::remove_numbered,
     ),
@@ -157,7 +147,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool application enable",
         &[need("pool", Pool), need("app", TEXT), CONFIRM],
         write("osd"),
-        DryRun::No,
         "Enable an application on a pool",
         pool::application_enable,
     ),
@@ -165,7 +154,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool application disable",
         &[need("pool", Pool), need("app", TEXT), CONFIRM],
         write("osd"),
-        DryRun::No,
         "Disable an application on a pool",
         pool::application_disable,
     ),
@@ -173,7 +161,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool application set",
         &[need("pool", Pool), need("app", TEXT), need("key", APPLICATION_TEXT), need("value", APPLICATION_TEXT)],
         write("osd"),
-        DryRun::No,
         "Set an application metadata key on a pool",
         pool::application_set,
     ),
@@ -181,7 +168,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd pool application rm",
         &[need("pool", Pool), need("app", TEXT), need("key", APPLICATION_TEXT)],
         write("osd"),
-        DryRun::No,
         "Remove an application metadata key from a pool",
         pool::application_rm,
     ),

@@ -2,7 +2,7 @@
 
 use crate::commands::{
     releases,
-    table::{CONFIRM, CommandSpec, DryRun, TEXT, change, need, query, read, write},
+    table::{CONFIRM, CommandSpec, TEXT, change, need, query, read, write},
 };
 
 pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
@@ -18,7 +18,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         "osd require-osd-release",
         &[need("release", TEXT), CONFIRM],
         write("osd"),
-        DryRun::No,
         "Require this release of all daemons and enable its formats; this cannot be undone",
         releases::require_osd_release,
     ),
@@ -26,7 +25,6 @@ pub(in crate::commands) const COMMANDS: &[CommandSpec] = &[
         "osd set-require-min-compat-client",
         &[need("version", TEXT), CONFIRM],
         write("osd"),
-        DryRun::No,
         "Set the oldest client release that the cluster admits",
         releases::set_min_compat_client,
     ),

@@ -4,16 +4,15 @@ use crate::commands::{
     exceptions,
     table::{
         ArgumentKind::{Osd, Osds, Pg},
-        CommandSpec, DryRun, change, may, need, write,
+        CommandSpec, change, may, need, placement, write,
     },
 };
 
 pub(super) const COMMANDS: &[CommandSpec] = &[
-    change(
+    placement(
         "osd pg-temp",
         &[need("pgid", Pg), may("id", Osds)],
         write("osd"),
-        DryRun::Placement,
         "Set the temporary acting set of a PG, or clear it if no OSD is given",
         exceptions::pg_temp,
     ),
@@ -21,7 +20,6 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd primary-temp",
         &[need("pgid", Pg), need("id", Osd)],
         write("osd"),
-        DryRun::No,
         "Set the temporary primary of a PG",
         exceptions::primary_temp,
     ),
@@ -29,55 +27,48 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "osd rm-primary-temp",
         &[need("pgid", Pg)],
         write("osd"),
-        DryRun::No,
         "Clear the temporary primary of a PG",
         exceptions::rm_primary_temp,
     ),
-    change(
+    placement(
         "osd pg-upmap",
         &[need("pgid", Pg), need("id", Osds)],
         write("osd"),
-        DryRun::Placement,
         "Map a PG to the given OSDs, overriding CRUSH",
         exceptions::pg_upmap,
     ),
-    change(
+    placement(
         "osd rm-pg-upmap",
         &[need("pgid", Pg)],
         write("osd"),
-        DryRun::Placement,
         "Clear the pg-upmap mapping of a PG",
         exceptions::rm_pg_upmap,
     ),
-    change(
+    placement(
         "osd pg-upmap-items",
         &[need("pgid", Pg), need("id", Osds)],
         write("osd"),
-        DryRun::Placement,
         "Remap individual OSDs of a PG, given as FROM TO pairs",
         exceptions::pg_upmap_items,
     ),
-    change(
+    placement(
         "osd rm-pg-upmap-items",
         &[need("pgid", Pg)],
         write("osd"),
-        DryRun::Placement,
         "Clear the pg-upmap-items mappings of a PG",
         exceptions::rm_pg_upmap_items,
     ),
-    change(
+    placement(
         "osd pg-upmap-primary",
         &[need("pgid", Pg), need("id", Osd)],
         write("osd"),
-        DryRun::Placement,
         "Make an OSD in the up set of a PG its primary",
         exceptions::pg_upmap_primary,
     ),
-    change(
+    placement(
         "osd rm-pg-upmap-primary",
         &[need("pgid", Pg)],
         write("osd"),
-        DryRun::Placement,
         "Clear the pg-upmap-primary mapping of a PG",
         exceptions::rm_pg_upmap_primary,
     ),

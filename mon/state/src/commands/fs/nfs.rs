@@ -8,22 +8,17 @@ use auth::VolumeAccess;
 use map::fs::FsMap;
 use serde_json::json;
 use types::{Error, Result};
-use wire::CommandAnswer;
 
 use super::{access, check_name};
 use crate::{
-    commands::{
-        Arguments,
-        output::{answer_json, answer_status, answer_value, reply},
-    },
+    commands::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, answer_value, reply},
     model::{
         credentials::entity_state_key,
-        draft::Draft,
         entry::{decode_versioned, encode_versioned},
         nfs_exports::{Export, exports},
         state::reserved::NFS_LAST_ID_KEY,
     },
-    planning::view::{self, View},
+    planning::view,
 };
 
 /// Maximum number of exports of all cluster ids together.

@@ -4,18 +4,10 @@ use map::fs::{FileSystemEntry, Volume};
 use replies::fs::{Clients, FsPool, FsStatus, FsSummary, Mds, MdsStat, Rank, VolumeStatus};
 use serde_json::{Value, json};
 use types::{PoolId, Result};
-use wire::CommandAnswer;
 
 use crate::{
-    commands::{
-        Arguments, df,
-        output::{add_keys, answer_json},
-    },
-    planning::{
-        fs_overview::Overview,
-        usage,
-        view::{View, pool_name},
-    },
+    commands::{Arguments, CommandAnswer, View, answer_json, df, output::add_keys},
+    planning::{fs_overview::Overview, usage, view::pool_name},
 };
 
 /// The `fsmap` of `status`.

@@ -13,15 +13,11 @@ use bytes::Bytes;
 use map::Pool;
 use serde::{Deserialize, Serialize};
 use types::{EntityKind, Error, PoolId, Result, SnapshotId};
-use wire::CommandAnswer;
 
 use crate::{
-    commands::{Arguments, output::answer_value, table::write},
-    model::{draft::Draft, entry::encode_json},
-    planning::{
-        snapshot_records::{pool_prefix, stored_in},
-        view::View,
-    },
+    commands::{Arguments, CommandAnswer, Draft, View, answer_value, table::write},
+    model::entry::encode_json,
+    planning::snapshot_records::{pool_prefix, stored_in},
 };
 
 /// Keeps a value below 64 KiB, and a million IDs within 250 keys.
