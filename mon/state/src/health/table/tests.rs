@@ -7,6 +7,7 @@ use std::{
 };
 
 use super::{CONDITIONS, Condition};
+use crate::health::Source;
 
 const PAGE: &str = "docs/reference/health-checks.md";
 const COLUMNS: usize = 120;
@@ -51,6 +52,14 @@ fn the_rows_are_in_order_and_every_code_in_the_sources_has_one() {
         collect_codes(&repository(source), &mut named);
     }
     assert_eq!(rows, Vec::from_iter(&named));
+}
+
+#[test]
+fn every_reported_check_has_a_row_of_permissions() {
+    let table = fs::read_to_string(repository("mon/state/tests/permissions.txt")).unwrap();
+    let reported = CONDITIONS.iter().filter(|row| matches!(row.source, Source::Reported(..))).map(|row| row.code);
+    let missing: Vec<&str> = reported.filter(|code| !table.contains(&format!("    raise {code} "))).collect();
+    assert!(missing.is_empty(), "add `raise CODE SUBJECT` to mon/state/tests/permissions.txt for {missing:?}");
 }
 
 fn list_item(text: &str) -> String {
