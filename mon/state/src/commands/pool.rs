@@ -107,6 +107,11 @@ fn with_replicated_rule(view: &View<'_>, draft: &mut Draft, mut pool: Pool, argu
     Ok(pool)
 }
 
+/// Stores a changed pool, and replies with `status`.
+fn store(draft: &mut Draft, status: String, pool: Pool) -> Result<CommandAnswer> {
+    draft.change(Change::PoolSet(Arc::new(pool))).map(|()| answer_status(status))
+}
+
 fn check_name(name: &str) -> Result<()> {
     if name.len() > limits::POOL_NAME_BYTES_MAX || name.is_empty() {
         return Err(Error::invalid(format!("invalid pool name: expected 1 to {} bytes", limits::POOL_NAME_BYTES_MAX)));
@@ -180,8 +185,7 @@ pub(super) fn rename(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         pool_users::check_unused(view, draft.map(), &pool, arguments, "rename")?;
     }
     to.clone_into(&mut pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(format!("pool '{from}' renamed to '{to}'")))
+    store(draft, format!("pool '{from}' renamed to '{to}'"), pool)
 }
 
 fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
@@ -324,9 +328,7 @@ pub(crate) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         }
         other => return Err(unknown_setting(other)),
     }
-    let sentence = format!("set pool {} {name} to {value}{note}", pool.id);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("set pool {} {name} to {value}{note}", pool.id), pool)
 }
 
 /// Makes an erasure-coded pool of `protection set` the operator's, so that ika neither changes nor removes it.
@@ -352,8 +354,7 @@ fn set_pg_num(view: &View<'_>, draft: &mut Draft, mut pool: Pool, arguments: &Ar
     if !wanted.is_power_of_two() {
         sentence += "; this is not a power of two, so some PGs will be twice as large as others";
     }
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, sentence, pool)
 }
 
 fn set_size(view: &View<'_>, draft: &mut Draft, pool: Pool, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -394,9 +395,7 @@ pub(super) fn set_quota(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
         "max_objects" => pool.quota_objects = value,
         _ => pool.quota_bytes = value,
     }
-    let sentence = format!("set-quota {field} = {value} for pool {}", pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("set-quota {field} = {value} for pool {}", pool.name), pool)
 }
 
 pub(super) fn get_quota(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -428,9 +427,7 @@ pub(super) fn application_enable(_: &View<'_>, draft: &mut Draft, arguments: &Ar
     if pool.applications.len() > APPLICATIONS_MAX {
         return Err(Error::invalid(format!("a pool can have at most {APPLICATIONS_MAX} applications")));
     }
-    let sentence = format!("enabled application '{app}' on pool '{}'", pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("enabled application '{app}' on pool '{}'", pool.name), pool)
 }
 
 pub(super) fn application_disable(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -445,9 +442,7 @@ pub(super) fn application_disable(_: &View<'_>, draft: &mut Draft, arguments: &A
     if pool.applications.remove(app).is_none() {
         return Ok(answer_status(format!("application '{app}' is not enabled on pool '{}'", pool.name)));
     }
-    let sentence = format!("disabled application '{app}' on pool '{}'", pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("disabled application '{app}' on pool '{}'", pool.name), pool)
 }
 
 /// The settings of an application of the pool.
@@ -470,9 +465,7 @@ pub(super) fn application_set(_: &View<'_>, draft: &mut Draft, arguments: &Argum
             "an application can have at most {APPLICATION_SETTINGS_MAX} metadata keys per pool"
         )));
     }
-    let sentence = format!("set application '{app}' key '{key}' to '{value}' on pool '{}'", pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("set application '{app}' key '{key}' to '{value}' on pool '{}'", pool.name), pool)
 }
 
 pub(super) fn application_rm(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
@@ -481,9 +474,7 @@ pub(super) fn application_rm(_: &View<'_>, draft: &mut Draft, arguments: &Argume
     if application(&mut pool, app)?.remove(key).is_none() {
         return Ok(answer_status(format!("application '{app}' on pool '{}' does not have key '{key}'", pool.name)));
     }
-    let sentence = format!("removed application '{app}' key '{key}' on pool '{}'", pool.name);
-    draft.change(Change::PoolSet(Arc::new(pool)))?;
-    Ok(answer_status(sentence))
+    store(draft, format!("removed application '{app}' key '{key}' on pool '{}'", pool.name), pool)
 }
 
 pub(super) fn application_get(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
