@@ -49,22 +49,28 @@ pub enum Own {
     /// Restart the daemons with a newly installed program, one host at a time
     Upgrade(fleet::Upgrade),
     /// Create or run a monitor
-    Mon(mon::Mon),
+    #[command(subcommand)]
+    Mon(mon::MonVerb),
     /// Create or run an OSD
-    Osd(osd::Osd),
+    #[command(subcommand)]
+    Osd(osd::OsdVerb),
     /// Run a manager
-    Mgr(mgr::Mgr),
+    #[command(subcommand)]
+    Mgr(mgr::MgrVerb),
     /// Run a metadata server for file systems
-    Mds(mds::Mds),
+    #[command(subcommand)]
+    Mds(mds::MdsVerb),
     /// Mount a file system with FUSE; `umount DIR` ends the mount
     #[command(effect = Creates)]
     Mount(mount::Mount),
     /// Run an NFS server
     Nfs(nfs::Nfs),
     /// Run an S3 gateway
-    S3(s3::S3),
+    #[command(subcommand)]
+    S3(s3::S3Verb),
     /// Run an NBD server for block images
-    Nbd(nbd::Nbd),
+    #[command(subcommand)]
+    Nbd(nbd::NbdVerb),
     /// Run a Container Storage Interface (CSI) driver for Kubernetes
     Csi(csi::Csi),
     /// `ika backup`, `ika remote`, `ika job` and `ika schedule`

@@ -114,7 +114,7 @@ pub async fn with_keyring(config: Config, role: &str, id: &str, keyring: Option<
 }
 
 fn begin(role: &str, daemon: &Daemon) -> Result<(Config, Admin)> {
-    start_log(role, &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
+    start_log(role, &daemon.id, daemon.logging.log.as_deref(), daemon.logging.log_format)?;
     let config = with_keyring(load_config(&daemon.config)?, role, &daemon.id, daemon.keyring.as_deref());
     let config = current_thread()?.block_on(config)?;
     let config = match role {

@@ -58,10 +58,10 @@ impl ExitWatcher {
         if let Some(keyring) = &daemon.keyring {
             command.arg("--keyring").arg(keyring);
         }
-        if let Some(log) = &daemon.log {
+        if let Some(log) = &daemon.logging.log {
             command.arg("--log").arg(log);
         }
-        if daemon.log_format == LogFormat::Json {
+        if daemon.logging.log_format == LogFormat::Json {
             command.args(["--log-format", "json"]);
         }
         // Its own group: what a terminal sends to the OSD's must not end the watcher first.
@@ -93,7 +93,7 @@ pub fn run(arguments: &WatchExit) -> Result<()> {
     })?;
     // Only now, because the OSD may have rotated the log in the meantime.
     let daemon = &arguments.daemon;
-    start_log("osd", &daemon.id, daemon.log.as_deref(), daemon.log_format)?;
+    start_log("osd", &daemon.id, daemon.logging.log.as_deref(), daemon.logging.log_format)?;
     runtime.block_on(tell(arguments))
 }
 

@@ -11,15 +11,7 @@ use store::StoreOptions;
 use types::Error;
 
 use crate::{
-    arguments::{
-        Own,
-        fleet::OptionsVerb,
-        mds::{Mds, MdsVerb},
-        mgr::{Mgr, MgrVerb},
-        nbd::{Nbd, NbdVerb},
-        osd::{Osd, OsdVerb},
-        s3::{S3, S3Verb},
-    },
+    arguments::{Own, fleet::OptionsVerb, mds::MdsVerb, mgr::MgrVerb, nbd::NbdVerb, osd::OsdVerb, s3::S3Verb},
     local_cluster::own_program,
     with_kind,
 };
@@ -163,13 +155,9 @@ pub fn check_gateway_options(options: &[String]) -> Result<()> {
 /// Refuses a command line with which the daemon would not start.
 fn check(arguments: Vec<OsString>) -> Result<()> {
     match Own::try_parse_from(std::iter::once("ika".into()).chain(arguments)) {
-        Ok(Own::S3(S3 { verb: S3Verb::Run(run) })) => {
-            check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
-        }
-        Ok(Own::Mgr(Mgr { verb: MgrVerb::Run(run) })) => {
-            check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref())
-        }
-        Ok(Own::Nbd(Nbd { verb: NbdVerb::Run(run) })) => {
+        Ok(Own::S3(S3Verb::Run(run))) => check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref()),
+        Ok(Own::Mgr(MgrVerb::Run(run))) => check_certificate(run.tls_cert.as_deref(), run.tls_key.as_deref()),
+        Ok(Own::Nbd(NbdVerb::Run(run))) => {
             let (chain, key, authorities) =
                 (run.tls_cert.as_deref(), run.tls_key.as_deref(), run.tls_client_ca.as_deref());
             // A relative path depends on the daemon's working directory.
@@ -177,8 +165,8 @@ fn check(arguments: Vec<OsString>) -> Result<()> {
             let files = chain.zip(key).filter(|_| is_absolute);
             files.map_or(Ok(()), |(chain, key)| load_certificate(chain, key, authorities))
         }
-        Ok(Own::Mds(Mds { verb: MdsVerb::Run(run) })) => run.ports.candidates().map(drop),
-        Ok(Own::Osd(Osd { verb: OsdVerb::Run(run) })) => {
+        Ok(Own::Mds(MdsVerb::Run(run))) => run.ports.candidates().map(drop),
+        Ok(Own::Osd(OsdVerb::Run(run))) => {
             run.ports.candidates()?;
             let memory_bytes = usize::try_from(run.memory.unwrap_or(HostMemory::OSD_BYTES_MAX))?;
             Ok(StoreOptions { memory_bytes, ..StoreOptions::default() }.checked().map(drop)?)

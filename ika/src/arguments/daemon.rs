@@ -19,6 +19,17 @@ pub enum LogFormat {
     Json,
 }
 
+/// The log options of every daemon.
+#[derive(Debug, Args)]
+pub struct Logging {
+    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
+    #[arg(long, value_name = "FILE")]
+    pub log: Option<PathBuf>,
+    /// Format of log lines
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
+    pub log_format: LogFormat,
+}
+
 /// Options of every daemon that has a data directory.
 #[derive(Debug, Args)]
 pub struct Daemon {
@@ -34,12 +45,8 @@ pub struct Daemon {
     /// The daemon's keyring [default: NAME.keyring next to the configuration file; without one, the cluster key is used]
     #[arg(long, value_name = "FILE")]
     pub keyring: Option<PathBuf>,
-    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Format of log lines
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: Logging,
     /// Address to listen on
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     pub listen: IpAddr,

@@ -5,17 +5,9 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 use clap::{Args, Subcommand};
 
 use super::{
-    daemon::{LogFormat, PortRange},
+    daemon::{Logging, PortRange},
     parse_duration, parse_size,
 };
-
-/// `ika mds`
-#[derive(Debug, Args)]
-pub struct Mds {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: MdsVerb,
-}
 
 /// Commands that run on the host of a metadata server.
 #[derive(Debug, Subcommand)]
@@ -51,10 +43,6 @@ pub struct RunMds {
     /// The daemon's keyring [default: NAME.keyring next to the configuration file; without one, the cluster key is used]
     #[arg(long, value_name = "FILE")]
     pub keyring: Option<PathBuf>,
-    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Format of log lines
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: Logging,
 }

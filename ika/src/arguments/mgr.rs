@@ -6,14 +6,6 @@ use clap::{Args, Subcommand};
 
 use super::{daemon::Daemon, unless_empty};
 
-/// `ika mgr run`
-#[derive(Debug, Args)]
-pub struct Mgr {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: MgrVerb,
-}
-
 /// Manager commands that run on the manager's host.
 #[derive(Debug, Subcommand)]
 pub enum MgrVerb {

@@ -7,14 +7,6 @@ use cli::{Declare, Effect::Creates};
 
 use super::{daemon::Daemon, unless_empty};
 
-/// `ika mon run`, `ika mon create`
-#[derive(Debug, Args)]
-pub struct Mon {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: MonVerb,
-}
-
 /// Monitor commands that run on the monitor's host.
 #[derive(Debug, Subcommand)]
 pub enum MonVerb {

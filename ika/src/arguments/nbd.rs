@@ -5,15 +5,7 @@ use std::{net::IpAddr, path::PathBuf};
 use clap::{Args, Subcommand};
 use types::EntityName;
 
-use super::daemon::LogFormat;
-
-/// `ika nbd`
-#[derive(Debug, Args)]
-pub struct Nbd {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: NbdVerb,
-}
+use super::daemon::Logging;
 
 /// Commands of the NBD server.
 #[derive(Debug, Subcommand)]
@@ -61,10 +53,6 @@ pub struct RunNbd {
     /// Let every host that reaches the address read and write the images
     #[arg(long)]
     pub allow_unauthenticated: bool,
-    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Format of log lines
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: Logging,
 }

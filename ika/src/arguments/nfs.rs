@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use cli::{Connection, Declare, Effect::Creates};
 use nix::unistd::User;
 
-use super::daemon::LogFormat;
+use super::daemon::Logging;
 
 /// `ika nfs`
 #[derive(Debug, Args)]
@@ -96,10 +96,6 @@ pub struct RunNfs {
     /// Serve only NFS 4 [default: also NFS 3 if rpcbind is running]
     #[arg(long, conflicts_with = "mount_port")]
     pub no_v3: bool,
-    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Format of log lines
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: Logging,
 }

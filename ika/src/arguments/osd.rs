@@ -8,14 +8,6 @@ use types::Uuid;
 
 use super::{daemon::Daemon, parse_size, unless_empty};
 
-/// `ika osd run`, `ika osd create`
-#[derive(Debug, Args)]
-pub struct Osd {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: OsdVerb,
-}
-
 /// OSD commands that run on the OSD's host.
 #[derive(Debug, Subcommand)]
 pub enum OsdVerb {

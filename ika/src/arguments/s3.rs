@@ -4,15 +4,7 @@ use std::{net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 
-use super::{daemon::LogFormat, unless_empty};
-
-/// `ika s3 run`
-#[derive(Debug, Args)]
-pub struct S3 {
-    /// The subcommand
-    #[command(subcommand)]
-    pub verb: S3Verb,
-}
+use super::{daemon::Logging, parse_size, unless_empty};
 
 /// Gateway commands that run on the gateway's host.
 #[derive(Debug, Subcommand)]
@@ -30,12 +22,8 @@ pub struct RunS3 {
     /// The gateway's id, unique among running gateways; a newer gateway with the same id takes over
     #[arg(long, value_name = "ID")]
     pub id: String,
-    /// Append log lines to this file; SIGHUP reopens it [default: standard error]
-    #[arg(long, value_name = "FILE")]
-    pub log: Option<PathBuf>,
-    /// Format of log lines
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = LogFormat::Text)]
-    pub log_format: LogFormat,
+    #[command(flatten)]
+    pub logging: Logging,
     /// Address to listen on
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     pub listen: IpAddr,
@@ -73,7 +61,7 @@ pub struct RunS3 {
     #[arg(long, value_name = "COUNT", default_value_t = 2048, value_parser = clap::value_parser!(u16).range(1..))]
     pub max_connections: u16,
     /// Memory for objects that are downloaded repeatedly; 0 for none [default: 512M, or an eighth of the memory]
-    #[arg(long, value_name = "SIZE", env = unless_empty("IKA_S3_CACHE_SIZE"), value_parser = parse_cache_size)]
+    #[arg(long, value_name = "SIZE", env = unless_empty("IKA_S3_CACHE_SIZE"), value_parser = parse_size)]
     pub cache_size: Option<u64>,
     /// Memory for uploads and downloads; further transfers wait [default: 1536M, or less on a small host]
     #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
@@ -90,12 +78,8 @@ fn parse_domain(text: &str) -> Result<String, String> {
     Err("expected a host name without a scheme or port, such as s3.example.com".to_owned())
 }
 
-fn parse_cache_size(text: &str) -> Result<u64, String> {
-    types::parse_size(text).map_err(|error| error.to_string())
-}
-
 fn parse_memory(text: &str) -> Result<u64, String> {
-    let (bytes, least) = (parse_cache_size(text)?, s3::HttpOptions::MEMORY_BYTES_MIN as u64);
+    let (bytes, least) = (parse_size(text)?, s3::HttpOptions::MEMORY_BYTES_MIN as u64);
     if bytes >= least { Ok(bytes) } else { Err(format!("expected at least {}M", least >> 20)) }
 }
 

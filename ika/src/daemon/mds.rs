@@ -8,14 +8,13 @@ use mds::MdsSettings;
 use types::EntityName;
 
 use super::{Admin, announce_ready, load_config, multi_thread, shutdown_signal, start_log, this_host};
-use crate::arguments::mds::{Mds, MdsVerb};
+use crate::arguments::mds::MdsVerb;
 
 const CACHE_BYTES_MIN: u64 = 1 << 20;
 const SESSION_TIMEOUTS: std::ops::RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(3600);
 
 /// Runs a metadata server.
-pub fn execute(arguments: &Mds) -> Result<()> {
-    let MdsVerb::Run(options) = &arguments.verb;
+pub fn execute(MdsVerb::Run(options): &MdsVerb) -> Result<()> {
     let id = options.id.clone().map_or_else(this_host, Ok)?;
     let name: EntityName = format!("mds.{id}").parse()?;
     ensure!(!id.contains('/'), "invalid --id `{id}`: expected a name without `/`");
@@ -30,7 +29,7 @@ pub fn execute(arguments: &Mds) -> Result<()> {
     );
     let is_valid = options.session_timeout.is_none_or(|timeout| SESSION_TIMEOUTS.contains(&timeout));
     ensure!(is_valid, "invalid --session-timeout: expected 2s to 1h");
-    start_log("mds", &id, options.log.as_deref(), options.log_format)?;
+    start_log("mds", &id, options.logging.log.as_deref(), options.logging.log_format)?;
     let config = load_config(&Config::find(options.config.as_deref())?)?;
     let config =
         super::current_thread()?.block_on(super::with_keyring(config, "mds", &id, options.keyring.as_deref()))?;

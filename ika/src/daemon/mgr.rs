@@ -7,14 +7,10 @@ use mgr::{Certificate, DashboardSettings, Extensions, ManagerSettings};
 use mgr_services::Services;
 
 use super::{announce_ready, begin, crash_directory, current_thread, shutdown_signal, this_host};
-use crate::{
-    arguments::mgr::{Mgr, MgrVerb},
-    crash_reports,
-};
+use crate::{arguments::mgr::MgrVerb, crash_reports};
 
 /// Runs a manager.
-pub fn execute(arguments: &Mgr) -> Result<()> {
-    let MgrVerb::Run(run) = &arguments.verb;
+pub fn execute(MgrVerb::Run(run): &MgrVerb) -> Result<()> {
     let daemon = &run.daemon;
     let (config, admin) = begin("mgr", daemon)?;
     let dashboard = run.dashboard_port.map(|port| DashboardSettings {

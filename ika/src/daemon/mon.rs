@@ -12,14 +12,14 @@ use store::StoreOptions;
 
 use super::{announce_ready, begin, crash_directory, current_thread, make_private, shutdown_signal};
 use crate::{
-    arguments::mon::{CreateMon, Mon, MonVerb, RebuildMon, RunMon},
+    arguments::mon::{CreateMon, MonVerb, RebuildMon, RunMon},
     crash_reports,
     local_cluster::print,
 };
 
 /// Creates or runs a monitor.
-pub fn execute(arguments: &Mon) -> Result<()> {
-    match &arguments.verb {
+pub fn execute(verb: &MonVerb) -> Result<()> {
+    match verb {
         MonVerb::Run(run) => run_mon(run),
         MonVerb::Create(create) => create_mon(create),
         MonVerb::Rebuild(rebuild) => rebuild_mon(rebuild),

@@ -4,12 +4,11 @@ use anyhow::{Context, Result, ensure};
 use client::{Cluster, Config};
 use nbd::{Listener, Server, ServerOptions, Settings, Tls, TlsFiles};
 
-use super::{Admin, announce_ready, load_config, shutdown_signal, start_log};
-use crate::arguments::nbd::{Nbd, NbdVerb};
+use super::{Admin, announce_ready, load_config, multi_thread, shutdown_signal, start_log};
+use crate::arguments::nbd::NbdVerb;
 
 /// Runs an NBD server.
-pub fn execute(arguments: &Nbd) -> Result<()> {
-    let NbdVerb::Run(options) = &arguments.verb;
+pub fn execute(NbdVerb::Run(options): &NbdVerb) -> Result<()> {
     ensure!(
         options.listen.to_canonical().is_loopback() || options.tls_client_ca.is_some() || options.allow_unauthenticated,
         "every host that reaches {} could read and write the images; add --tls-client-ca to authenticate clients, or \
@@ -23,15 +22,14 @@ pub fn execute(arguments: &Nbd) -> Result<()> {
     });
     let settings = Settings { read_only: options.read_only, tls: tls_files.as_ref().map(Tls::load).transpose()? };
     let id = options.id.clone().unwrap_or_else(|| std::process::id().to_string());
-    start_log("nbd", &id, options.log.as_deref(), options.log_format)?;
+    start_log("nbd", &id, options.logging.log.as_deref(), options.logging.log_format)?;
     let mut config = load_config(&Config::find(options.config.as_deref())?)?;
     config.name = options.name.clone().unwrap_or(config.name);
     if let Some(keyring) = &options.keyring {
         config.keyring = Some(std::path::absolute(keyring).context("resolve the keyring's path")?);
     }
     let admin = Admin::begin(&config, &format!("nbd.{id}"));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
-    runtime.block_on(async {
+    multi_thread()?.block_on(async {
         let mut shutdown = std::pin::pin!(shutdown_signal()?);
         let listener = match &options.socket {
             Some(path) => Listener::unix(path)?,

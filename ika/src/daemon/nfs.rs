@@ -18,7 +18,7 @@ pub fn execute(options: &RunNfs) -> Result<()> {
     for (what, name) in [("cluster id", &options.cluster_id), ("--id", id)] {
         ensure!(!name.is_empty() && !name.contains('/'), "invalid {what} `{name}`: expected a name without `/`");
     }
-    start_log("nfs", id, options.log.as_deref(), options.log_format)?;
+    start_log("nfs", id, options.logging.log.as_deref(), options.logging.log_format)?;
     let config = load_config(&Config::find(options.config.as_deref())?)?;
     let has_v3 = !options.no_v3 && UnixStream::connect(RPCBIND_SOCKET).is_ok();
     if !has_v3 && !options.no_v3 {

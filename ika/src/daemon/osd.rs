@@ -12,7 +12,7 @@ use super::{announce_ready, begin, crash_directory, make_private, memory_limit, 
 use crate::{
     arguments::{
         daemon::Daemon,
-        osd::{CreateOsd, Osd, OsdVerb, PrepareOsd, RunOsd},
+        osd::{CreateOsd, OsdVerb, PrepareOsd, RunOsd},
     },
     crash_reports,
     exit_watcher::{self, ExitWatcher},
@@ -20,8 +20,8 @@ use crate::{
 };
 
 /// Creates or runs an OSD.
-pub fn execute(arguments: &Osd) -> Result<()> {
-    match &arguments.verb {
+pub fn execute(verb: &OsdVerb) -> Result<()> {
+    match verb {
         OsdVerb::Run(run) => run_osd(run),
         OsdVerb::Create(create) => create_osd(create),
         OsdVerb::Prepare(prepare) => prepare_osd(prepare),
@@ -64,10 +64,7 @@ fn run_osd(arguments: &RunOsd) -> Result<()> {
     if osd::is_created(&daemon.data) {
         make_private(&daemon.data);
     }
-    let host = match &arguments.host {
-        Some(host) => host.clone(),
-        None => this_host()?,
-    };
+    let host = arguments.host.clone().map_or_else(this_host, Ok)?;
     let (id, nonce) = (osd_id(daemon)?, osd::draw_nonce()?);
     let credential = Config { name: types::EntityName::osd(id), ..config.clone() }.credential()?;
     let settings = RunSettings::new(config.cluster, id, nonce, host, credential, config.monitors.clone())

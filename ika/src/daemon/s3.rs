@@ -3,13 +3,12 @@
 use anyhow::{Context, Result};
 use client::Cluster;
 
-use super::{Admin, announce_ready, load_config, serve_tells, shutdown_signal, start_log};
-use crate::arguments::s3::{S3, S3Verb};
+use super::{Admin, announce_ready, load_config, multi_thread, serve_tells, shutdown_signal, start_log};
+use crate::arguments::s3::S3Verb;
 
 /// Runs an S3 gateway.
-pub fn execute(arguments: &S3) -> Result<()> {
-    let S3Verb::Run(options) = &arguments.verb;
-    start_log("s3", &options.id, options.log.as_deref(), options.log_format)?;
+pub fn execute(S3Verb::Run(options): &S3Verb) -> Result<()> {
+    start_log("s3", &options.id, options.logging.log.as_deref(), options.logging.log_format)?;
     let config = load_config(&options.config)?;
     let mut http = s3::HttpOptions::default();
     if let Some(chain) = &options.tls_cert {
@@ -27,12 +26,11 @@ pub fn execute(arguments: &S3) -> Result<()> {
     http.cache_bytes = usize::try_from(cache_bytes).context("the cache size exceeds the address space")?;
     let scheme = if http.certificate.is_some() { "https" } else { "http" };
     let admin = Admin::begin(&config, &format!("s3.{}", options.id));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("start the runtime")?;
     // Other programs may share any other key, so the gateway must neither retire it nor reply in its name.
     if config.name.id == format!("s3.{}", options.id) {
         serve_tells(&config, &config.name.to_string(), admin.desk.clone())?;
     }
-    runtime.block_on(async {
+    multi_thread()?.block_on(async {
         let shutdown = shutdown_signal()?;
         let listener = s3::listen((options.listen, options.port).into())?;
         let address = listener.local_addr().context("get the listening address")?;
