@@ -36,6 +36,11 @@ pub(crate) async fn sync(
             Err(error) => failures.push((Resource::Volume(file_system.to_owned(), name), error)),
         }
     }
+    let lost = Box::pin(volume::find_lost((cluster, file_system), (peer, peer_file_system))).await;
+    for (name, error) in lost.map_err(|error| error.context("look for lost subvolumes"))? {
+        // It explains why a new subvolume with the same name is refused.
+        failures.insert(0, (Resource::Volume(file_system.to_owned(), name), error));
+    }
     Ok(synced)
 }
 

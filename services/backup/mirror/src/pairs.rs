@@ -1,22 +1,23 @@
-//! A pool's record of the peer's images that are copies of its own (decision 0710).
+//! The record of the peer's images and volumes that are copies of local ones (decision 0710).
 //!
-//! The record outlasts the local image, and returns to an earlier state with the pool. So it tells a removed image from
-//! one that the pool has lost. It is in the omap of the pool's object `rbd_info`:
+//! The record outlasts the original, and returns to an earlier state with the cluster. So it tells a removed original
+//! from a lost one. Each key names a copy, and its value is the mirror id:
 //!
 //! ```text
-//! ika_mirror_pair CLUSTER POOL_ID NAMESPACE/IMAGE_ID    the mirror id; the key names the peer's image
+//! ika_mirror_pair CLUSTER POOL_ID NAMESPACE/IMAGE_ID    in the omap of the pool's object `rbd_info`
+//! ika_mirror_pair CLUSTER FILE_SYSTEM/VOLUME_ID         in that of `mirror-pairs`, beside the root volume's `mirror`
 //! ```
 
 use std::collections::BTreeMap;
 
 use block::Images;
-use client::{ErrorKind, Object, Result};
+use client::{Cluster, ErrorKind, Object, Result};
 
-use crate::pool::site;
+use crate::{pool::site, volume::Record};
 
 const PAGE_KEYS: u32 = 1000;
 
-/// The records that one namespace has of its peer.
+/// The records that one namespace or file system has of its peer.
 pub(crate) struct Pairs {
     object: Object,
     prefix: String,
@@ -28,7 +29,12 @@ impl Pairs {
         Self { object, prefix: format!("ika_mirror_pair {}{}/", site(peer), peer.namespace()) }
     }
 
-    /// The mirror id of each of the peer's images, by its id.
+    pub fn of_volumes(root: &Record, peer: &Cluster, peer_file_system: &str) -> Self {
+        let prefix = format!("ika_mirror_pair {} {peer_file_system}/", peer.map().cluster);
+        Self { object: root.metadata_pool().object("mirror-pairs"), prefix }
+    }
+
+    /// The mirror id of each copy, by the copy's id.
     pub async fn list(&self) -> Result<BTreeMap<String, String>> {
         let (mut all, mut after) = (BTreeMap::new(), Vec::new());
         loop {
@@ -43,17 +49,24 @@ impl Pairs {
         }
     }
 
+    fn key(&self, copy_id: &str) -> Vec<u8> {
+        format!("{}{copy_id}", self.prefix).into_bytes()
+    }
+
+    /// The mirror id of one copy.
+    pub async fn get(&self, copy_id: &str) -> Result<Option<String>> {
+        match self.object.omap_values([self.key(copy_id)]).await {
+            Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => Ok(None),
+            found => Ok(found?.into_values().next().map(|id| String::from_utf8_lossy(&id).into_owned())),
+        }
+    }
+
     /// Records a copy, or forgets it if `mirror_id` is `None`.
-    pub async fn set(&self, image_id: &str, mirror_id: Option<&str>) -> Result<()> {
-        let key = format!("{}{image_id}", self.prefix).into_bytes();
-        let stored = match self.object.omap_values([key.clone()]).await {
-            Err(error) if error.kind == ErrorKind::NotFound && error.code().is_none() => None,
-            found => found?.into_values().next(),
-        };
-        if stored.as_deref() == mirror_id.map(str::as_bytes) {
+    pub async fn set(&self, copy_id: &str, mirror_id: Option<&str>) -> Result<()> {
+        if self.get(copy_id).await?.as_deref() == mirror_id {
             return Ok(());
         }
-        let update = self.object.update().full_try();
+        let (key, update) = (self.key(copy_id), self.object.update().full_try());
         let update = match mirror_id {
             Some(id) => update.omap_set([(key, id.to_owned().into())].into()),
             None => update.omap_remove([key]),

@@ -15,7 +15,8 @@ use mirror_state::{Replica, Role, key};
 
 use crate::{Resource, attributes, pairs::Pairs};
 
-/// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced.
+/// `CLUSTER POOL_ID IMAGE_ID` of the other image of a pair that a job has synced. On the copy of a volume, it is
+/// `CLUSTER ROOT_VOLUME_ID` of the file system that has a record of the copy.
 pub(crate) const PEER_KEY: &str = "ika_mirror_peer";
 /// How long the copy of a removed image cannot be purged from the trash.
 const TRASH_DELAY: Duration = Duration::from_secs(7 * 86_400);
@@ -119,12 +120,21 @@ fn no_record_of(copy: &Member) -> Error {
     Error::coded(
         ErrorCode::Diverged,
         format!(
-            "the pool has no record of the peer's image `{}`, as after a return to an earlier state; on the peer, keep \
-         the image with `ika mirror promote RESOURCE --force`, or move it to the trash with \
-         `ika mirror resync RESOURCE`",
+            "the primary's pool has no record of image `{}`, as after a return to an earlier state; on the secondary, \
+             keep it with `ika mirror promote RESOURCE --force`, or move it to the trash with \
+             `ika mirror resync RESOURCE`",
             copy.spec
         ),
     )
+}
+
+/// Lets the status of a secondary show that no sync updates it.
+async fn mark_diverged(images: &Images, copy: &Member) -> Result<()> {
+    if copy.replica.as_ref().is_ok_and(|replica| replica.has(key::DIVERGED)) {
+        return Ok(());
+    }
+    let image = mirror::open(images, &copy.spec.image).await;
+    with_image(image, async |image| image.metadata_set(key::DIVERGED, "").await).await
 }
 
 /// One run for a pool, or for one of its namespaces.
@@ -179,7 +189,9 @@ impl<'a> PoolSync<'a> {
             let image = Resource::Image(ImageSpec { pool, ..member.spec.clone() });
             outcome.map_err(|error| failures.push((image, error))).is_ok()
         };
-        for id in recorded.keys().filter(|id| copies.iter().all(|copy| copy.id != **id)) {
+        let existing = copies.iter().map(|copy| copy.id.as_str());
+        let needed: BTreeSet<&str> = existing.chain(sources.iter().filter_map(|it| self.last_copy_of(it))).collect();
+        for id in recorded.keys().filter(|id| !needed.contains(id.as_str())) {
             pairs.set(id, None).await?;
         }
         // A migration can last for days, so health reports its image. An import or a restore ends by itself.
@@ -201,7 +213,7 @@ impl<'a> PoolSync<'a> {
             if is_recorded || copy.replica.as_ref().is_ok_and(is_given_up) {
                 note(copy, self.move_to_trash(source, copy).await);
             } else {
-                note(copy, self.mark_diverged(copy).await.and(Err(no_record_of(copy))));
+                note(copy, mark_diverged(&self.peer, copy).await.and(Err(no_record_of(copy))));
             }
         }
 
@@ -211,6 +223,8 @@ impl<'a> PoolSync<'a> {
             let copy = source.mirror_id().and_then(|id| copies.get(id)).copied();
             let has_primary_copy = copy.is_some_and(|copy| copy.replica.as_ref().is_ok_and(|copy| copy.is_writable));
             match source.replica.as_ref().map_err(Error::clone).and_then(Replica::role) {
+                // The peer may have lost its job together with the primary.
+                Ok(Role::Secondary) if copy.is_none() => _ = note(&source, self.check_known(&source, &recorded).await),
                 Ok(Role::Secondary) => {}
                 Ok(Role::Demoted) if has_primary_copy => {}
                 Ok(_) => {
@@ -232,7 +246,7 @@ impl<'a> PoolSync<'a> {
         let mut ready = Vec::new();
         for (source, name, has_primary_copy) in sending {
             let named = match name {
-                None if self.had_copy(&source) => Err(Error::exists(format!(
+                None if self.is_copy_removed(&source, &recorded).await? => Err(Error::exists(format!(
                     "the peer has removed its copy; after a forced failover, demote the pool here and resync it; to send \
                      the image again, run `ika image mirror disable {}`",
                     source.spec
@@ -259,18 +273,30 @@ impl<'a> PoolSync<'a> {
         copy.replica.as_ref().ok().filter(is_expendable)?.get(PEER_KEY)?.strip_prefix(&site(&self.local))
     }
 
-    /// Lets the status on the peer show that no sync updates the copy.
-    async fn mark_diverged(&self, copy: &Member) -> Result<()> {
-        if copy.replica.as_ref().is_ok_and(|replica| replica.has(key::DIVERGED)) {
+    /// Fails with the code `Diverged` if the peer has lost the missing primary of a local secondary.
+    async fn check_known(&self, secondary: &Member, recorded: &BTreeMap<String, String>) -> Result<()> {
+        if self.last_copy_of(secondary).is_none()
+            || secondary.replica.as_ref().is_ok_and(is_given_up)
+            || self.is_copy_removed(secondary, recorded).await?
+        {
             return Ok(());
         }
-        let image = mirror::open(&self.peer, &copy.spec.image).await;
-        with_image(image, async |image| image.metadata_set(key::DIVERGED, "").await).await
+        mark_diverged(&self.local, secondary).await.and(Err(no_record_of(secondary)))
     }
 
-    /// Whether the image was synced with an image of the peer's pool. The peer may have been the primary since.
-    fn had_copy(&self, source: &Member) -> bool {
-        source.replica.as_ref().is_ok_and(|it| it.get(PEER_KEY).is_some_and(|peer| peer.starts_with(&site(&self.peer))))
+    /// The id of the image in the peer's pool with which the image was last synced, in either direction.
+    fn last_copy_of<'m>(&self, source: &'m Member) -> Option<&'m str> {
+        source.replica.as_ref().ok()?.get(PEER_KEY)?.strip_prefix(&site(&self.peer))
+    }
+
+    /// Whether the peer, which may have been the primary since, has removed the image's missing copy. A sync records
+    /// the pair on both sides, so a peer without that record has lost the copy. Release 6 records nothing.
+    async fn is_copy_removed(&self, source: &Member, recorded: &BTreeMap<String, String>) -> Result<bool> {
+        let Some(copy) = self.last_copy_of(source) else { return Ok(false) };
+        if !recorded.contains_key(copy) {
+            return Ok(true);
+        }
+        Ok(Pairs::new(&self.peer, &self.local).get(&source.id).await?.as_deref() == source.mirror_id())
     }
 
     /// The trash refuses to remove a secondary, so the copy becomes an ordinary image there.

@@ -5,6 +5,7 @@
 //! sync therefore compares the secondary with its newest snapshot before it copies, and with the source afterwards.
 
 mod content;
+mod copies;
 mod copy;
 mod entries;
 mod record;
@@ -14,6 +15,7 @@ mod tests;
 mod tree;
 
 use client::{ClientId, Cluster, Error, ErrorCode, ErrorKind, Result};
+pub(crate) use copies::find_lost;
 use jobs::Meter;
 use mirror_state::{Action, Checkpoint, FailedSyncs, Machine, Operation, Role, Step, key};
 use platform::random_number;
@@ -29,7 +31,8 @@ pub(crate) async fn sync(
 ) -> Result<bool> {
     let role = source.replica().await?.role()?;
     if role == Role::Secondary {
-        return Ok(false);
+        // The peer may have lost its job together with the primary.
+        return Box::pin(copies::check_known(&source, (peer, file_system))).await.map(|()| false);
     }
     let target = Record::provide(peer, file_system, subvolume, data_pool).await.map_err(|it| it.context("remote"))?;
     let known = target.replica().await?;
@@ -42,6 +45,7 @@ pub(crate) async fn sync(
             if !known.has(key::ID) {
                 pair(source, target).await?;
             }
+            Box::pin(copies::record(&source.record, &target.record)).await?;
             rejoin_if_unwritten(source, target).await?;
             let checked = Machine::check(operation, &source.replica().await?, Some(&target.replica().await?));
             if checked.as_ref().is_err_and(|error| error.code() == Some(ErrorCode::Diverged)) {

@@ -1,8 +1,10 @@
 //! Mirrors between two servers that return to snapshots of their machines.
 
+use std::collections::BTreeSet;
+
 use block::{CreateOptions, Images, OpenOptions};
 use block_transfer::mirror;
-use client::{Cluster, ErrorCode, ErrorKind, Result};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use filesystem::{Credentials, FileSystem, MountOptions};
 use jobs::Meter;
 use mds::MdsSettings;
@@ -49,9 +51,23 @@ impl Site {
 
     /// Writes to the image `disk` and to the file `data`.
     async fn write(&self, value: u8) -> Result<()> {
-        let image = self.images.open("disk", &OpenOptions::default()).await;
+        self.write_to("disk", "/", value).await
+    }
+
+    async fn command(&self, line: &str) -> Result<()> {
+        self.cluster.command_line(&Vec::from_iter(line.split(' ')), "").await.map(drop)
+    }
+
+    async fn mount(&self, path: &str) -> Result<FileSystem> {
+        let mut options = MountOptions::default();
+        path.clone_into(&mut options.path);
+        FileSystem::mount(&self.cluster, "home", options).await
+    }
+
+    async fn write_to(&self, image: &str, directory: &str, value: u8) -> Result<()> {
+        let image = self.images.open(image, &OpenOptions::default()).await;
         with_image(image, async |image| image.write(0, vec![value].into()).await).await?;
-        let files = FileSystem::mount(&self.cluster, "home", MountOptions::default()).await?;
+        let files = self.mount(directory).await?;
         let (_, file) = files.create(files.root(), b"data", 0o644, 0, O_WRONLY, &Credentials::root()).await?;
         files.write_at(file, 0, &[value]).await?;
         files.close(file).await?;
@@ -59,9 +75,13 @@ impl Site {
     }
 
     async fn read(&self) -> Result<[u8; 2]> {
-        let image = self.images.open("disk", &OpenOptions::read_only()).await;
+        self.read_from("disk", "/").await
+    }
+
+    async fn read_from(&self, image: &str, directory: &str) -> Result<[u8; 2]> {
+        let image = self.images.open(image, &OpenOptions::read_only()).await;
         let in_image = with_image(image, async |image| image.read(0, 1).await).await?[0];
-        let files = FileSystem::mount(&self.cluster, "home", MountOptions::default()).await?;
+        let files = self.mount(directory).await?;
         let id = files.lookup(files.root(), b"data", &Credentials::root()).await?.id;
         let file = files.open(id, O_RDONLY, &Credentials::root()).await?;
         let in_file = files.read(file, 0, 1).await?[0];
@@ -149,6 +169,7 @@ fn a_reverted_pool_leaves_the_later_images_and_attributes_and_can_get_them_back(
         east.sync(&west).await?;
         let machine = first.machine_snapshot().await;
         east.create("later").await?;
+        east.command("fs subvolume create home later").await?;
         east.write(2).await?;
         with_image(mirror::open(&east.images, "disk").await, async |it| it.metadata_set("owner", "ada").await).await?;
         assert!(east.sync(&west).await?.is_empty());
@@ -160,14 +181,17 @@ fn a_reverted_pool_leaves_the_later_images_and_attributes_and_can_get_them_back(
         for is_first in [true, false] {
             let mut refused = east.sync(&west).await?;
             refused.sort();
-            assert_eq!(refused, ["image:vms/disk", "image:vms/later", "image:vms/removed", "volume:home"]);
+            assert_eq!(
+                refused,
+                ["image:vms/disk", "image:vms/later", "image:vms/removed", "volume:home", "volume:home/later"]
+            );
             if is_first {
                 east.images.remove("removed", &|_, _| {}).await?;
             }
         }
         assert_eq!(crate::status(&east.cluster, &["image:vms/disk".parse()?]).await?[0].state, "diverged");
         let rows = crate::status(&west.cluster, &[]).await?;
-        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.state)), ["diverged"; 4], "{rows:?}");
+        assert_eq!(Vec::from_iter(rows.iter().map(|row| row.state)), ["diverged"; 5], "{rows:?}");
         let owner = with_image(mirror::open(&west.images, "disk").await, async |it| it.metadata_get("owner").await);
         assert_eq!((owner.await?.as_deref(), west.images.list().await?.len()), (Some("ada"), 3));
 
@@ -184,6 +208,77 @@ fn a_reverted_pool_leaves_the_later_images_and_attributes_and_can_get_them_back(
         assert_eq!(east.read().await?, [2; 2]);
         assert!(crate::status(&east.cluster, &[]).await?.iter().all(|row| row.state == "synced"));
         assert!(crate::status(&west.cluster, &[]).await?.iter().all(|row| row.state != "diverged"));
+        Ok(())
+    });
+}
+
+/// Starts a mirror, and returns `reverted` to the time before the images and subvolumes `later` and `spare` were
+/// created. The subvolume `removed` was removed before that time.
+fn lose_later_resources(daemons: &mut [testing::Cluster; 2], reverted: usize) {
+    let machine = in_new_runtime(async {
+        let (east, west) = (Site::start(&daemons[0]).await?, Site::start(&daemons[1]).await?);
+        east.create("disk").await?;
+        east.command("fs subvolume create home removed").await?;
+        assert!(east.sync(&west).await?.is_empty());
+        east.command("fs subvolume rm home removed --yes-i-really-mean-it").await?;
+        let machine = daemons[reverted].machine_snapshot().await;
+        for name in ["later", "spare"] {
+            east.create(name).await?;
+            east.command(&format!("fs subvolume create home {name}")).await?;
+        }
+        east.write_to("later", "/volumes/later", 7).await?;
+        assert!(east.sync(&west).await?.is_empty());
+        Ok(machine)
+    });
+    in_new_runtime(daemons[reverted].revert(&machine));
+}
+
+#[test]
+fn the_images_and_subvolumes_that_a_primary_has_lost_are_reported_and_return_with_a_failback() {
+    let mut daemons = [in_new_runtime(install()), in_new_runtime(install())];
+    lose_later_resources(&mut daemons, 0);
+    in_new_runtime(async {
+        let (east, west) = (Site::start(&daemons[0]).await?, Site::start(&daemons[1]).await?);
+        let lost = ["image:vms/later", "image:vms/spare", "volume:home/later", "volume:home/spare"];
+        let is_lost = |name: &String| name.contains("/later") || name.contains("/spare") || name.contains("/removed");
+        let refused = async || Ok::<_, Error>(BTreeSet::from_iter(east.sync(&west).await?.into_iter().filter(is_lost)));
+        let diverged = async || {
+            let rows = crate::status(&west.cluster, &[]).await?.into_iter().filter(|row| row.state == "diverged");
+            Ok::<_, Error>(BTreeSet::from_iter(rows.map(|row| row.resource.to_string()).filter(is_lost)))
+        };
+        // The job of either side finds them.
+        assert_eq!(west.sync(&east).await?, lost);
+        assert_eq!([diverged().await?, refused().await?], [(); 2].map(|()| lost.map(String::from).into()));
+        for name in [lost[1], lost[3]] {
+            Box::pin(change_role(&west.cluster, &name.parse()?, Operation::RequestResync)).await?;
+        }
+        let kept = [lost[0], lost[2]].map(String::from);
+        assert_eq!([refused().await?, diverged().await?], [(); 2].map(|()| kept.clone().into()));
+
+        assert_eq!(west.sync(&east).await?, kept);
+        west.change(Operation::Promote { force: true }).await?;
+        east.change(Operation::Demote).await?;
+        east.change(Operation::RequestResync).await?;
+        assert!(west.sync(&east).await?.is_empty());
+        west.change(Operation::Demote).await?;
+        assert!(west.sync(&east).await?.is_empty());
+        east.change(Operation::Promote { force: false }).await?;
+        assert_eq!(east.read_from("later", "/volumes/later").await?, [7; 2]);
+        east.write_to("later", "/volumes/later", 8).await?;
+        assert!(east.sync(&west).await?.is_empty() && west.sync(&east).await?.is_empty());
+        assert_eq!(west.read_from("later", "/volumes/later").await?, [8; 2]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_secondary_gets_the_images_and_subvolumes_that_it_has_lost_again() {
+    let mut daemons = [in_new_runtime(install()), in_new_runtime(install())];
+    lose_later_resources(&mut daemons, 1);
+    in_new_runtime(async {
+        let (east, west) = (Site::start(&daemons[0]).await?, Site::start(&daemons[1]).await?);
+        assert!(east.sync(&west).await?.is_empty());
+        assert_eq!(west.read_from("later", "/volumes/later").await?, [7; 2]);
         Ok(())
     });
 }

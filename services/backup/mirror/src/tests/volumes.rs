@@ -24,7 +24,7 @@ use crate::{
     volume::{self, Record},
 };
 
-const ROOT: &Credentials = &Credentials { uid: 0, gid: 0, groups: Vec::new(), is_checked: false };
+static ROOT: &std::sync::LazyLock<Credentials> = &filesystem::COPIER;
 const MIB: u64 = 1 << 20;
 /// `user::rwx user:7:r-x group::r-x mask::r-x other::---`
 const ACL: &[u8] = b"\x02\0\0\0\x01\0\x07\0\xff\xff\xff\xff\x02\0\x05\0\x07\0\0\0\x04\0\x05\0\xff\xff\xff\xff\
@@ -94,6 +94,7 @@ async fn mutate(mount: &FileSystem, random: &mut SeededRandom) -> Result<()> {
         15 if number % 2 == 0 => mount.symlink(directory, &new, b"../target", ROOT).await.map(drop),
         15 => mount.mknod(directory, &new, 0o020_600, 0, 259, ROOT).await.map(drop),
         16 => mount.unlink(parent, name, ROOT).await.or(mount.rmdir(parent, name, ROOT).await),
+        17 | 18 if number % 5 == 0 => mount.set_flag(any.id, filesystem::Flag::Immutable, number % 4 != 0, ROOT).await,
         17 => set(any.id, SetAttr { uid: Some(number), gid: Some(7), mode: Some(number), ..none }).await,
         18 if number % 3 == 0 => mount.remove_xattr(any.id, b"user.a", ROOT).await,
         18 => mount.set_xattr(any.id, b"user.a", &new, 0, ROOT).await,

@@ -12,7 +12,7 @@ use nix::libc::{FALLOC_FL_KEEP_SIZE, FALLOC_FL_PUNCH_HOLE, O_EXCL, O_RDONLY, O_W
 
 use super::{Volume, tree::is_same_version};
 
-pub(super) const ROOT: &Credentials = &Credentials { uid: 0, gid: 0, groups: Vec::new(), is_checked: false };
+pub(super) static ROOT: &std::sync::LazyLock<Credentials> = &filesystem::COPIER;
 /// Each has up to [`READS_AT_ONCE`] objects in memory.
 pub(super) const FILES_AT_ONCE: usize = 16;
 const READS_AT_ONCE: usize = 2;

@@ -80,6 +80,11 @@ impl Record {
         self.object.pool().cluster()
     }
 
+    /// The volume's namespace in its metadata pool.
+    pub fn metadata_pool(&self) -> &Pool {
+        self.object.pool()
+    }
+
     pub(super) async fn now_ms(&self) -> Result<u64> {
         Ok(self.cluster().time().await?.now_ms())
     }
