@@ -26,6 +26,8 @@ struct Source {
     redirects: bool,
     /// In place of the one object: empty objects, each named after the hour at which it was written.
     hours: Mutex<Option<&'static str>>,
+    /// A key marker, and the objects that the source has from the first listing of all keys after that marker on.
+    change: Mutex<Option<(&'static str, &'static str)>>,
 }
 
 fn without_body(status: &str) -> String {
@@ -43,9 +45,14 @@ impl Source {
             false => ("private", "<ID>owner</ID>"),
             true => ("public", "<URI>http://acs.amazonaws.com/groups/global/AllUsers</URI>"),
         };
+        let value = |name| query.split('&').find_map(|pair| pair.strip_prefix(name)).unwrap_or_default();
+        let (prefix, marker) = (value("prefix="), value("key-marker="));
+        let is_due = |(after, _): &mut (&str, _)| has("versions") && prefix.is_empty() && marker == *after;
+        if let Some((_, hours)) = self.change.lock().unwrap().take_if(is_due) {
+            *self.hours.lock().unwrap() = Some(hours);
+        }
         let hours = *self.hours.lock().unwrap();
         let etag = hex::encode(Md5::digest(if hours.is_some() { "" } else { data }));
-        let prefix = query.split('&').find_map(|pair| pair.strip_prefix("prefix=")).unwrap_or_default();
         let keys = || hours.unwrap_or_default().split_whitespace();
         let body = match path.trim_end_matches('/') {
             "" => "<ListAllMyBucketsResult><Owner><ID>owner</ID></Owner><Buckets><Bucket><Name>data</Name></Bucket>\
@@ -58,8 +65,9 @@ impl Source {
                          <LastModified>2020-01-01T0{key}:00:00.000Z</LastModified></Version>"
                     )
                 };
-                let versions: String = keys().filter(|key| key.starts_with(prefix)).map(version).collect();
-                format!("<ListVersionsResult>{versions}</ListVersionsResult>")
+                let mut listed = keys().filter(|key| key.starts_with(prefix) && *key > marker).map(version);
+                let (versions, more) = (listed.by_ref().take(3).collect::<String>(), listed.next().is_some());
+                format!("<ListVersionsResult>{versions}<IsTruncated>{more}</IsTruncated></ListVersionsResult>")
             }
             path if query.is_empty() && keys().any(|key| path.strip_prefix("/data/") == Some(key)) => String::new(),
             "/data" if self.redirects => return without_body("301 Moved Permanently"),
@@ -156,16 +164,45 @@ async fn a_redirected_migration_does_not_block_the_right_endpoint() {
     }
 }
 
-#[tokio::test]
-async fn a_migration_follows_deletions_but_keeps_what_a_reverted_source_has_lost() {
-    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
-    let (source, options) = start(&server).await;
-    let pass = async |hours| {
+/// Returns a function that runs a pass over the given hours, and counts the copied, removed and omitted versions.
+async fn passes(site: &S3Site, server: &Arc<Source>) -> impl AsyncFn(&'static str) -> (u64, u64, u64) {
+    let (source, options) = start(server).await;
+    async move |hours| {
         *server.hours.lock().unwrap() = Some(hours);
         let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
         assert_eq!(report.failed, 0);
         (report.copied, report.removed, report.omitted)
-    };
+    }
+}
+
+#[tokio::test]
+async fn a_migration_keeps_what_its_source_loses_during_a_pass() {
+    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
+    let pass = passes(&site, &server).await;
+    // The source loses an object that the same pass has copied, and then one of an earlier pass.
+    *server.change.lock().unwrap() = Some(("3", "1 5"));
+    assert_eq!(pass("1 2 3 4").await, (2, 0, 0));
+    assert_eq!(pass("1 5 6").await, (2, 0, 1));
+    *server.change.lock().unwrap() = Some(("", "1 5 7"));
+    assert_eq!(pass("1 5 6").await, (0, 0, 1));
+    assert_eq!(pass("1 5 7").await, (1, 0, 2));
+    assert_eq!(pass("1 5 7").await, (0, 0, 2));
+}
+
+#[tokio::test]
+async fn a_migration_keeps_its_copies_if_the_source_returns_to_an_empty_bucket() {
+    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
+    let pass = passes(&site, &server).await;
+    assert_eq!(pass("1").await, (1, 0, 0));
+    assert_eq!(pass("").await, (0, 0, 1));
+    assert_eq!(pass("2").await, (1, 0, 1));
+    assert_eq!(pass("2").await, (0, 0, 1));
+}
+
+#[tokio::test]
+async fn a_migration_follows_deletions_but_keeps_what_a_reverted_source_has_lost() {
+    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
+    let pass = passes(&site, &server).await;
     assert_eq!(pass("1 2 3 4 5").await, (5, 0, 0));
     assert_eq!(pass("1 2 3 5").await, (0, 1, 0));
     // The source returns to the second hour, deletes one object and stores another.

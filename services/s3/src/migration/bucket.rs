@@ -71,8 +71,7 @@ async fn open(run: &Run<'_>, name: &str) -> Outcome<Option<Store>> {
 /// A key that only one listing has is looked up on the other side, because servers differ in the order of keys.
 async fn carry_key(versions: &Versions<'_>, (key, history, mut stored): Key) -> Outcome {
     if history.is_empty() && stored.iter().any(|version| version.foreign_id.is_some()) {
-        let found = SourceKeys::new(&versions.source.remote, &key).next().await?;
-        if found.is_some_and(|(first, _)| first == key) {
+        if !SourceKeys::history(&versions.source.remote, &key).await?.is_empty() {
             return Ok(());
         }
     } else if let Some(store) = versions.store.filter(|_| stored.is_empty()) {
@@ -115,7 +114,7 @@ pub(super) fn carry<'a>(
             None => Removals::default(),
         };
         let versions = &Versions { run, source, users, store: store.as_ref(), is_versioned, removals };
-        let keys = Keys::new(&source.remote, store.as_ref());
+        let keys = Keys::new(&source.remote, store.as_ref(), Some(&removals.horizon));
         let carry = |key: Key| {
             let subject = format!("{} {:?}", source.name, key.0);
             carry_key(versions, key).map(move |outcome| run.note(subject, outcome)).map(|_| Ok(())).boxed()

@@ -6,6 +6,7 @@ use client::{Error, Result};
 use s3_http::{times::parse_iso_time, xml::Element};
 use s3_store::objects::{Store, Version, migrated::ID_BYTES_MAX};
 
+use super::reverts::Horizon;
 use crate::{
     import::{source::Remote, with_retries},
     user_client::decode_key,
@@ -74,11 +75,20 @@ pub(super) struct SourceKeys<'a> {
     next: Option<(String, String)>,
     /// Cleared when the server turns out to lack `ListObjectVersions`, as Garage and R2 do.
     lists_versions: bool,
+    /// Examines each page before its keys are returned.
+    horizon: Option<&'a Horizon>,
 }
 
 impl<'a> SourceKeys<'a> {
     pub fn new(remote: &'a Remote, prefix: &'a str) -> Self {
-        Self { remote, prefix, entries: VecDeque::new(), next: Some(Default::default()), lists_versions: true }
+        let (entries, next) = (VecDeque::new(), Some(Default::default()));
+        Self { remote, prefix, entries, next, lists_versions: true, horizon: None }
+    }
+
+    /// The versions of one key, oldest first.
+    pub async fn history(remote: &Remote, key: &str) -> Result<Vec<Listed>> {
+        let found = SourceKeys::new(remote, key).next().await?;
+        Ok(found.filter(|(first, _)| first == key).map(|(_, history)| history).unwrap_or_default())
     }
 
     async fn fetch(&self, query: &[(&str, &str)], markers: &[(&str, &str)], name: &str) -> Result<Option<Element>> {
@@ -113,6 +123,9 @@ impl<'a> SourceKeys<'a> {
             let page = self.page_after(&markers.0, &markers.1).await?;
             if page.next.as_ref() == Some(&markers) {
                 return Err(Error::invalid("the source's listing does not advance"));
+            }
+            if let Some(horizon) = self.horizon {
+                horizon.advance(self.remote, &page.entries).await?;
             }
             (self.entries, self.next) = (page.entries.into(), page.next);
         }
@@ -178,8 +191,9 @@ pub(super) struct Keys<'a> {
 }
 
 impl<'a> Keys<'a> {
-    pub fn new(remote: &'a Remote, store: Option<&'a Store>) -> Self {
-        Self { source: SourceKeys::new(remote, ""), stored: StoredKeys::new(store), next: None }
+    pub fn new(remote: &'a Remote, store: Option<&'a Store>, horizon: Option<&'a Horizon>) -> Self {
+        let source = SourceKeys { horizon, ..SourceKeys::new(remote, "") };
+        Self { source, stored: StoredKeys::new(store), next: None }
     }
 
     pub async fn next(mut self) -> Result<Option<(Key, Self)>> {

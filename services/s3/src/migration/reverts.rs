@@ -4,9 +4,13 @@
 //! older ones that it lacks were therefore deleted. A pass finds the newest such version before it copies anything,
 //! because a version that was written after the return would prove nothing.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{
+    Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
-use client::{Error, classes::s3_index::encode};
+use client::{Error, Result, classes::s3_index::encode};
+use futures::future::BoxFuture;
 use s3_store::objects::{
     Store, Version,
     migrated::{RETAINED_SETTING, Retained},
@@ -15,44 +19,104 @@ use types::Release;
 
 use super::{
     Outcome, Run, SourceBucket,
-    listing::{Keys, SourceKeys, StoredKeys},
+    listing::{Keys, Listed, NULL, SourceKeys, StoredKeys},
     omission,
     plan::{CLOCK_SKEW_MS_MAX, Step, is_copy, plan},
     versions::Silent,
 };
+use crate::import::source::Remote;
 
 const RETAINED: &str = "the source lacks it and every later version, so the source may have returned to an earlier state; \
                         the copy stays, so delete it if the version was deleted on purpose";
 
+/// A version that the source has listed. While the source has it, the source has lost no older version.
+#[derive(Clone)]
+struct Evidence {
+    key: String,
+    listed: Listed,
+}
+
+impl Evidence {
+    async fn is_on(&self, remote: &Remote) -> Result<bool> {
+        let Listed { id, etag, modified_ms, .. } = &self.listed;
+        let is_same = |other: &Listed| {
+            (&other.id, &other.etag) == (id, etag) && (id != NULL || other.modified_ms == *modified_ms)
+        };
+        Ok(SourceKeys::history(remote, &self.key).await?.iter().any(is_same))
+    }
+
+    fn keep_newer(newest: &mut Option<Self>, key: &str, listed: &Listed) {
+        if newest.as_ref().is_none_or(|newest| newest.listed.modified_ms < listed.modified_ms) {
+            *newest = Some(Self { key: key.to_owned(), listed: listed.clone() });
+        }
+    }
+}
+
+/// Keeps a pass from copying a version that the source has stored after a return during that pass. Such a copy would
+/// hide the return from the next pass.
+#[derive(Default)]
+pub(super) struct Horizon {
+    /// The newest version that the pass has seen on the source.
+    newest: Mutex<Option<Evidence>>,
+    /// The source no longer has `newest`, which then stays as it is.
+    is_fixed: AtomicBool,
+}
+
+impl Horizon {
+    fn newest(&self) -> MutexGuard<'_, Option<Evidence>> {
+        self.newest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Accepts a page of the listing if the source has lost nothing that the pass had seen before the page.
+    pub fn advance<'a>(&'a self, remote: &'a Remote, page: &'a [(String, Listed)]) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            let newest = self.newest().clone();
+            // A page without a later version can hide nothing.
+            if self.is_fixed.load(Relaxed) || page.iter().all(|(_, listed)| self.includes(listed)) {
+                return Ok(());
+            }
+            match newest {
+                Some(newest) if !newest.is_on(remote).await? => self.is_fixed.store(true, Relaxed),
+                _ => page.iter().for_each(|(key, listed)| Evidence::keep_newer(&mut self.newest(), key, listed)),
+            }
+            Ok(())
+        })
+    }
+
+    /// Whether this pass may copy the version. The next pass copies a later one.
+    pub fn includes(&self, listed: &Listed) -> bool {
+        self.newest().as_ref().is_some_and(|newest| listed.modified_ms <= newest.listed.modified_ms)
+    }
+}
+
 /// What one pass over a bucket may remove.
 #[derive(Default)]
 pub(super) struct Removals {
-    /// The newest copy whose version the source had when the pass began, with its key.
-    survivor: Option<(String, Version)>,
+    /// The newest version that both sides had when the pass began.
+    survivor: Option<Evidence>,
     retained: Option<Retained>,
     has_retained: AtomicBool,
-}
-
-async fn is_on_source(source: &SourceBucket, (key, copy): &(String, Version)) -> Outcome<bool> {
-    let listed = SourceKeys::new(&source.remote, key).next().await?.filter(|(first, _)| first == key);
-    let (history, stored) = (listed.map(|(_, history)| history).unwrap_or_default(), [copy.clone()]);
-    Ok(plan(&history, &stored).iter().any(|step| matches!(step, Step::Keep(..))))
-}
-
-fn keep_newer(newest: &mut Option<(String, Version)>, key: &str, copy: &Version) {
-    if newest.as_ref().is_none_or(|(_, newest)| newest.modified_ms < copy.modified_ms) {
-        *newest = Some((key.to_owned(), copy.clone()));
-    }
+    pub horizon: Horizon,
 }
 
 async fn newest_copy(store: &Store) -> Outcome<Option<(String, Version)>> {
-    let (mut stored, mut newest) = (StoredKeys::new(Some(store)), None);
+    let (mut stored, mut newest) = (StoredKeys::new(Some(store)), None::<(String, Version)>);
     while let Some(key) = stored.peek().await?.map(str::to_owned) {
-        for copy in stored.take(&key).await?.iter().filter(|version| is_copy(version)) {
-            keep_newer(&mut newest, &key, copy);
+        for copy in stored.take(&key).await?.into_iter().filter(is_copy) {
+            if newest.as_ref().is_none_or(|(_, newest)| newest.modified_ms < copy.modified_ms) {
+                newest = Some((key.clone(), copy));
+            }
         }
     }
     Ok(newest)
+}
+
+async fn find_original(source: &SourceBucket, (key, copy): (String, Version)) -> Outcome<Option<Evidence>> {
+    let (history, stored) = (SourceKeys::history(&source.remote, &key).await?, [copy]);
+    Ok(plan(&history, &stored).into_iter().find_map(|step| match step {
+        Step::Keep(listed, _) => Some(Evidence { key: key.clone(), listed: listed.clone() }),
+        _ => None,
+    }))
 }
 
 fn joined(known: Option<Retained>, new: Retained) -> Retained {
@@ -61,12 +125,12 @@ fn joined(known: Option<Retained>, new: Retained) -> Retained {
 }
 
 /// The newest copy that the source still has, and the times of the missing ones after it if they exceed a clock's error.
-async fn compare(source: &SourceBucket, store: &Store) -> Outcome<(Option<(String, Version)>, Option<Retained>)> {
-    let (mut keys, mut survivor, mut missing) = (Keys::new(&source.remote, Some(store)), None, None);
+async fn compare(source: &SourceBucket, store: &Store) -> Outcome<(Option<Evidence>, Option<Retained>)> {
+    let (mut keys, mut survivor, mut missing) = (Keys::new(&source.remote, Some(store), None), None, None);
     while let Some(((key, history, stored), rest)) = keys.next().await? {
         for step in plan(&history, &stored) {
             match step {
-                Step::Keep(_, copy) => keep_newer(&mut survivor, &key, copy),
+                Step::Keep(listed, _) => Evidence::keep_newer(&mut survivor, &key, listed),
                 Step::Remove(copy) => {
                     missing = Some(joined(missing, Retained { first_ms: copy.modified_ms, last_ms: copy.modified_ms }));
                 }
@@ -75,8 +139,11 @@ async fn compare(source: &SourceBucket, store: &Store) -> Outcome<(Option<(Strin
         }
         keys = rest;
     }
-    let first_ms = survivor.as_ref().map(|(_, survivor)| survivor.modified_ms);
-    let lost = missing.map(|missing| Retained { first_ms: first_ms.unwrap_or(missing.first_ms), ..missing });
+    // The bucket may have been empty at the time of the snapshot.
+    let Some(first_ms) = survivor.as_ref().map(|survivor| survivor.listed.modified_ms) else {
+        return Ok((None, missing));
+    };
+    let lost = missing.map(|missing| Retained { first_ms, ..missing });
     Ok((survivor, lost.filter(|lost| lost.last_ms > lost.first_ms + CLOCK_SKEW_MS_MAX)))
 }
 
@@ -85,8 +152,11 @@ impl Removals {
     pub async fn examine(run: &Run<'_>, source: &SourceBucket, store: &Store) -> Outcome<Self> {
         let known = store.bucket.decoded(RETAINED_SETTING)?;
         let (survivor, lost) = match newest_copy(store).await? {
-            Some(newest) if !is_on_source(source, &newest).await? => compare(source, store).await?,
-            newest => (newest, None),
+            Some(newest) => match find_original(source, newest).await? {
+                None => compare(source, store).await?,
+                survivor => (survivor, None),
+            },
+            None => (None, None),
         };
         let retained = lost.map(|lost| joined(known, lost)).or(known);
         if retained != known && !run.options.dry_run {
@@ -99,7 +169,8 @@ impl Removals {
             }
             run.storage().set_setting(&store.bucket, RETAINED_SETTING, retained.as_ref().map(encode), &Silent).await?;
         }
-        Ok(Self { survivor, retained, has_retained: AtomicBool::new(false) })
+        let horizon = Horizon { newest: Mutex::new(survivor.clone()), ..Horizon::default() };
+        Ok(Self { survivor, retained, has_retained: AtomicBool::new(false), horizon })
     }
 
     /// Whether a copy whose version the source has just lacked may go. It is an omission if the copy must stay.
@@ -110,8 +181,10 @@ impl Removals {
         }
         // The source may have returned during this pass.
         match &self.survivor {
-            Some(survivor) => is_on_source(source, survivor).await,
-            None => Ok(true),
+            Some(survivor) if copy.modified_ms <= survivor.listed.modified_ms + CLOCK_SKEW_MS_MAX => {
+                Ok(survivor.is_on(&source.remote).await?)
+            }
+            _ => Ok(false),
         }
     }
 

@@ -202,6 +202,9 @@ impl Versions<'_> {
         if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
             return omission(format!("a key has 1 to {KEY_BYTES_MAX} bytes"));
         }
+        if !self.removals.horizon.includes(listed) {
+            return self.changing();
+        }
         let id = if listed.id == NULL { VersionId::Null } else { VersionId::Unique { position, nonce: random()? } };
         let Listed { is_marker, modified_ms, .. } = *listed;
         let (foreign_id, etag) = (Some(listed.id.clone()), listed.etag.clone());
