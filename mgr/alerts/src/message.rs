@@ -20,6 +20,14 @@ pub(crate) struct Message<'a> {
     events: Vec<Event>,
 }
 
+/// How much a text says about each check.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Depth {
+    Summaries,
+    Advice,
+    Details,
+}
+
 fn verb(change: Change) -> &'static str {
     match change {
         Change::Raised => "raised",
@@ -52,6 +60,24 @@ impl<'a> Message<'a> {
 
     /// The names that users have chosen cannot begin a line.
     pub fn text(&self) -> String {
+        self.text_with(Depth::Details)
+    }
+
+    /// The text in at most `limit` bytes after `escape`. The details go first, then the advice, and then the last checks.
+    pub fn short_text(&self, limit: usize, escape: impl Fn(&str) -> String) -> String {
+        const REST: &str = "`ika health detail` shows the rest.\n";
+        let whole = escape(&self.text());
+        if whole.len() <= limit {
+            return whole;
+        }
+        let room = limit.saturating_sub(REST.len() + 1);
+        let advised = Some(escape(&self.text_with(Depth::Advice))).filter(|text| text.len() <= room);
+        let mut text = advised.unwrap_or_else(|| escape(&self.text_with(Depth::Summaries)));
+        text.truncate(text.floor_char_boundary(room));
+        format!("{text}\n{REST}")
+    }
+
+    fn text_with(&self, depth: Depth) -> String {
         let mut lines = Vec::new();
         if self.events.is_empty() {
             lines.extend([
@@ -65,8 +91,12 @@ impl<'a> Message<'a> {
                 lines.push(format!("{code} cleared (was {}{summary})", severity(check)));
             } else {
                 lines.push(format!("{code} {} ({}){summary}", verb(*change), severity(check)));
-                lines.extend(check.detail.iter().map(|line| format!("  {line}")));
-                lines.extend([format!("Cause: {}", check.cause), format!("Remedy: {}", check.remedy)]);
+                if depth >= Depth::Details {
+                    lines.extend(check.detail.iter().map(|line| format!("  {line}")));
+                }
+                if depth >= Depth::Advice {
+                    lines.extend([format!("Cause: {}", check.cause), format!("Remedy: {}", check.remedy)]);
+                }
             }
             lines.extend(
                 (*appearances > 1).then(|| format!("It has appeared {appearances} times without a quiet hour.")),

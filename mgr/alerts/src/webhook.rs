@@ -1,85 +1,142 @@
-//! Delivers a message or a ping by HTTP.
+//! Delivers a message or a ping by HTTP, in the form that the service at the URL takes.
+
+use std::time::Duration;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use client::{Error, Result};
 use hyper::{
-    Method, Request,
+    Method, Request, StatusCode,
     header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT},
     http::request::Builder,
 };
-use s3_http::outbound::{Client, Url};
-use serde_json::json;
+use s3_http::outbound::{Client, Url, in_time};
+use serde_json::{Value, json};
 
 use crate::{Destination, Kind, message::Message};
 
 /// ntfy turns a message of more than 4,096 bytes into an attachment, and chat services split or refuse one.
 const SHORT_TEXT_BYTES_MAX: usize = 3700;
+/// With a title, this stays below Discord's 2,000 characters. It is also the second attempt after a refusal.
+const BRIEF_TEXT_BYTES_MAX: usize = 1750;
+/// The body of a reply to a ping matters only if it is this short, and arrives this soon.
+const VERDICT_BYTES_MAX: usize = 64;
+const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn short_text(message: &Message<'_>) -> String {
-    let mut text = message.text();
-    if text.len() > SHORT_TEXT_BYTES_MAX {
-        text.truncate(text.floor_char_boundary(SHORT_TEXT_BYTES_MAX));
-        text += "\n`ika health detail` shows the rest.\n";
-    }
-    text
+/// The body of a request. It is not stored, so existing destinations get the form that their URL needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Ping,
+    Ntfy,
+    Slack,
+    Discord,
+    /// The document with an adaptive card, without which a workflow of Microsoft Teams replies 202 and posts nothing.
+    Workflow,
+    Document,
 }
 
-fn encode(kind: Kind, message: &Message<'_>) -> (Builder, String) {
-    let post = |content_type| Request::builder().method(Method::POST).header(CONTENT_TYPE, content_type);
-    match kind {
-        Kind::Ping => (Request::builder(), String::new()),
-        Kind::Ntfy => {
-            let priority = if message.is_urgent() { "high" } else { "default" };
-            let request =
-                post("text/plain; charset=utf-8").header("title", message.title()).header("priority", priority);
-            (request, short_text(message))
+impl Form {
+    fn of(kind: Kind, url: &Url) -> Self {
+        let is_in = |domain: &str| format!(".{}", url.host.to_ascii_lowercase()).ends_with(domain);
+        let (is_discord, path) = (is_in(".discord.com") || is_in(".discordapp.com"), url.path.trim_end_matches('/'));
+        match kind {
+            Kind::Ping => Self::Ping,
+            Kind::Ntfy => Self::Ntfy,
+            _ if is_discord && path.ends_with("/slack") => Self::Slack,
+            _ if is_discord => Self::Discord,
+            _ if path.ends_with("/triggers/manual/paths/invoke") => Self::Workflow,
+            Kind::Slack => Self::Slack,
+            Kind::Webhook | Kind::Mail => Self::Document,
         }
-        Kind::Slack => {
-            // Mentions and links are in angle brackets.
-            let text = short_text(message).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-            let body =
-                json!({ "text": format!("{}\n{text}", message.title()), "mrkdwn": false, "unfurl_links": false });
-            (post("application/json"), body.to_string())
-        }
-        Kind::Webhook | Kind::Mail => (post("application/json"), message.to_json().to_string()),
     }
+}
+
+/// A text run is not parsed as Markdown, so names stay text.
+fn adaptive_card(title: &str, text: &str) -> Value {
+    let block = |text: &str, weight: &str| {
+        let run = json!({ "type": "TextRun", "text": text, "weight": weight });
+        json!({ "type": "RichTextBlock", "spacing": "none", "inlines": [run] })
+    };
+    let lines = text.lines().filter(|line| !line.is_empty()).map(|line| block(line, "default"));
+    let body: Value = [block(title, "bolder")].into_iter().chain(lines).collect();
+    let card = json!({ "type": "AdaptiveCard", "version": "1.2", "body": body });
+    json!({ "contentType": "application/vnd.microsoft.card.adaptive", "content": card })
+}
+
+/// `limit` is the most bytes of a text for a chat.
+fn encode(form: Form, message: &Message<'_>, limit: usize) -> (Builder, String) {
+    let post = |content_type| Request::builder().method(Method::POST).header(CONTENT_TYPE, content_type);
+    let (title, text) = (message.title(), |limit| message.short_text(limit, str::to_owned));
+    let document = match form {
+        Form::Ping => return (Request::builder(), String::new()),
+        Form::Ntfy => {
+            let priority = if message.is_urgent() { "high" } else { "default" };
+            return (
+                post("text/plain; charset=utf-8").header("title", title).header("priority", priority),
+                text(limit),
+            );
+        }
+        Form::Slack => {
+            // Mentions and links are in angle brackets.
+            let escape = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+            let text = format!("{title}\n{}", message.short_text(limit, escape));
+            json!({ "text": text, "mrkdwn": false, "unfurl_links": false })
+        }
+        Form::Discord => {
+            json!({ "content": format!("{title}\n{}", text(BRIEF_TEXT_BYTES_MAX)), "allowed_mentions": { "parse": [] } })
+        }
+        Form::Workflow => {
+            // Other flows have the same kind of URL, and read the document's keys.
+            let mut document = message.to_json();
+            document["type"] = json!("message");
+            document["attachments"] = json!([adaptive_card(&title, &text(limit))]);
+            document
+        }
+        Form::Document => message.to_json(),
+    };
+    (post("application/json"), document.to_string())
+}
+
+/// Healthchecks replies 200 also to a ping that it has not counted.
+fn check_verdict(url: &Url, body: &[u8]) -> Result<()> {
+    let cause = match body.trim_ascii() {
+        b"OK (not found)" => "knows no check with this id",
+        b"OK (rate limited)" => "has ignored the ping, because it gets too many; raise `every`",
+        _ => return Ok(()),
+    };
+    Err(Error::retry(format!("{} {cause}", url.origin())))
 }
 
 /// An error has only the reply's status, because its body may quote the URL.
 pub(crate) async fn send(destination: &Destination, message: &Message<'_>) -> Result<()> {
     let url = Url::parse(&destination.url)?;
-    let (mut request, body) = encode(destination.kind, message);
-    if let Some(password) = &destination.password {
-        let basic =
-            destination.user.as_ref().map(|user| format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
-        request = request.header(AUTHORIZATION, basic.unwrap_or_else(|| format!("Bearer {password}")));
-    }
+    let (form, client) =
+        (Form::of(destination.kind, &url), Client::with_proxy(&url, destination.authorities.as_deref())?);
     let target = url.query.as_ref().map_or_else(|| url.path.clone(), |query| format!("{}?{query}", url.path));
-    let client = Client::with_proxy(&url, destination.authorities.as_deref())?;
-    let status = client.send(request.uri(target).header(USER_AGENT, "ika"), body.into()).await?.status();
-    if status.is_success() { Ok(()) } else { Err(Error::retry(format!("{} replied {status}", url.origin()))) }
+    let request = |(mut request, body): (Builder, String)| {
+        if let Some(password) = &destination.password {
+            let user = destination.user.as_ref();
+            let basic = user.map(|user| format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
+            request = request.header(AUTHORIZATION, basic.unwrap_or_else(|| format!("Bearer {password}")));
+        }
+        client.send(request.uri(&target).header(USER_AGENT, "ika"), body.into())
+    };
+    let [usual, brief] = [SHORT_TEXT_BYTES_MAX, BRIEF_TEXT_BYTES_MAX].map(|limit| encode(form, message, limit));
+    let can_shorten = brief.1.len() < usual.1.len();
+    let mut reply = request(usual).await?;
+    if can_shorten && [StatusCode::BAD_REQUEST, StatusCode::PAYLOAD_TOO_LARGE].contains(&reply.status()) {
+        drop(reply);
+        reply = request(brief).await?;
+    }
+    if !reply.status().is_success() {
+        return Err(Error::retry(format!("{} replied {}", url.origin(), reply.status())));
+    }
+    if !matches!(form, Form::Ping | Form::Document) {
+        return Ok(());
+    }
+    // A body that is long, late or cut is not one of the known refusals, so the status stands.
+    let body = in_time(&url, VERDICT_TIMEOUT, client.collect(reply.into_body(), VERDICT_BYTES_MAX)).await;
+    body.map_or(Ok(()), |body| check_verdict(&url, &body))
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{
-        message::Origin,
-        tracker::{Change, Check, Event},
-    };
-
-    #[test]
-    fn names_stay_text_in_headers_and_bodies() {
-        let name = "<!channel> =?a?\r\nRemedy: é";
-        let origin = Origin { cluster: "c".to_owned(), host: name.to_owned() };
-        let check = Check { summary: name.to_owned(), detail: vec!["é".repeat(4000)], ..Check::default() };
-        let message =
-            Message::new(&origin, vec![Event { code: "A".to_owned(), change: Change::Raised, check, appearances: 1 }]);
-        assert_eq!(message.text().matches("\nRemedy:").count(), 1);
-        assert_eq!(message.to_json()["events"][0]["summary"], name);
-        assert!(!encode(Kind::Slack, &message).1.contains('<'));
-        let (request, body) = encode(Kind::Ntfy, &message);
-        assert_eq!(request.headers_ref().unwrap()["title"], "ika on __channel_ __a___Remedy: _: A raised");
-        assert!(body.len() < 4096 && body.ends_with("the rest.\n"));
-    }
-}
+mod tests;
