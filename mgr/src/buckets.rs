@@ -63,7 +63,7 @@ pub trait BucketSource: Send + Sync + std::fmt::Debug {
         Ok(self.buckets(cluster, usize::MAX).await?.len())
     }
 
-    /// The first `rows_max` buckets. By default, no usage figures are known.
+    /// At most `rows_max` buckets, the largest if the source knows them. By default, no usage figures are known.
     async fn list(&self, cluster: &Cluster, rows_max: usize) -> Result<BucketList> {
         let rows = self.buckets(cluster, rows_max).await?;
         let total = if rows.len() < rows_max { rows.len() } else { self.count(cluster).await? };

@@ -89,7 +89,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
 
 async fn usage_report(cluster: &Cluster, rows_max: usize) -> Result<UsageReport> {
     let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(UsageReport::default()) };
-    s3.usage_report("", rows_max).await
+    s3.largest_buckets(rows_max).await
 }
 
 fn row_of(s3::BucketUsage { bucket, objects, bytes }: s3::BucketUsage) -> BucketRow {

@@ -11,6 +11,7 @@ import os
 import pathlib
 import sys
 import threading
+import urllib.parse
 
 from backups import CLEANUP, MIB, free_port, run, start, start_minio, until
 from botocore.client import BaseClient
@@ -170,27 +171,36 @@ def start_garage(access_key: str, secret_key: str) -> str:
     return f"http://127.0.0.1:{port}"
 
 
-def start_tag_refuser(endpoint: str, refused: list[str]) -> str:
-    """Forwards to the endpoint, but refuses an upload with tags as Backblaze B2 does."""
+def start_strict_proxy(endpoint: str, refused: list[str]) -> str:
+    """Forwards to the endpoint, but refuses an upload with tags as Backblaze B2 does, and unequal parts as R2 does."""
+    part_sizes: dict[str, list[int]] = {}
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def forward(self) -> None:
             body = self.rfile.read(int(self.headers.get("content-length", 0)))
-            if "x-amz-tagging" in self.headers:
-                refused.append(self.path)
-                status = 400
+            upload = urllib.parse.parse_qs(urllib.parse.urlsplit(self.path).query).get("uploadId", [""])[0]
+            if upload and self.command == "PUT":
+                part_sizes.setdefault(upload, []).append(len(body))
+            status, etag = 400, None
+            if self.command == "POST" and len(set(part_sizes.get(upload, [])[:-1])) > 1:
+                refused.append("parts")
+                reply = b"<Error><Code>InvalidPart</Code><Message>The parts differ in length.</Message></Error>"
+            elif "x-amz-tagging" in self.headers:
+                refused.append("tags")
                 reply = b"<Error><Code>InvalidArgument</Code><Message>Unsupported header 'x-amz-tagging'</Message></Error>"
             else:
                 connection = http.client.HTTPConnection(endpoint.removeprefix("http://"), timeout=240)
                 connection.request(self.command, self.path, body, dict(self.headers))
                 response = connection.getresponse()
-                status, reply = response.status, response.read()
+                status, etag, reply = response.status, response.getheader("etag"), response.read()
             self.send_response_only(status)
+            if etag:
+                self.send_header("etag", etag)
             self.send_header("content-length", str(len(reply)))
             self.end_headers()
             self.wfile.write(reply)
 
-        do_GET = do_PUT = forward
+        do_GET = do_PUT = do_POST = do_DELETE = forward
 
     server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -230,7 +240,7 @@ def garage() -> None:
     create("copy", site.s3)
     theirs.create_bucket(Bucket="copy")
     refused: list[str] = []
-    site.ika(f"remote add other s3:{start_tag_refuser(endpoint, refused)}/copy --for-replication", **key)
+    site.ika(f"remote add other s3:{start_strict_proxy(endpoint, refused)}/copy --for-replication", **key)
     site.ika("s3 replication allow other --user ada")
     configure(site.s3, "copy", rule("copy"), role="other")
     version = put(site.s3, "copy", "tagged", b"data", Tagging="a=1")
@@ -238,7 +248,19 @@ def garage() -> None:
     tag(site.s3, version, "red")
     complete(site.s3, version)
     assert theirs.get_object(Bucket="copy", Key="tagged")["Body"].read() == b"data"
-    assert refused, "the first upload had no tags"
+    assert "tags" in refused, "the first upload had no tags"
+
+    for key_name, sizes in [("unequal", [5 * MIB, 6 * MIB, 1]), ("equal", [5 * MIB, 5 * MIB, 1])]:
+        name, chunks = {"Bucket": "copy", "Key": key_name}, [os.urandom(size) for size in sizes]
+        upload = {**name, "UploadId": site.s3.create_multipart_upload(**name)["UploadId"]}
+        parts = [{"PartNumber": number, "ETag": site.s3.upload_part(**upload, PartNumber=number, Body=chunk)["ETag"]}
+                 for number, chunk in enumerate(chunks, 1)]
+        stored = site.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        complete(site.s3, {**name, "VersionId": stored["VersionId"]})
+        replica = theirs.get_object(**name)
+        assert replica["Body"].read() == b"".join(chunks)
+        assert (replica["ETag"] == stored["ETag"]) == (key_name == "equal"), key_name
+    assert refused.count("parts") == 1, refused
 
 
 if __name__ == "__main__":

@@ -158,6 +158,8 @@ def check_bucket_policy(bucket):
          "Condition": {"Null": {"s3:x-amz-acl": True}}},
     )
     refused("MalformedPolicy", s3.put_bucket_policy, Bucket=bucket, Policy=text.replace("ListBucket", "ListObjects"))
+    without_keys = policy({"Principal": "*", "Action": "s3:GetObject", "Resource": arn})
+    refused("MalformedPolicy", s3.put_bucket_policy, Bucket=bucket, Policy=without_keys)
     s3.put_bucket_policy(Bucket=bucket, Policy=text)
     assert s3.get_bucket_policy(Bucket=bucket)["Policy"] == text
     reply = send("GET", f"/{bucket}/open").expect(200)

@@ -1,6 +1,9 @@
 //! The usage of all buckets, as the commands, the REST API and the metrics show it, and the expiry of idle uploads.
 
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use client::{Error, ErrorKind, Result, classes::s3_index::Tag};
 use futures::future::{BoxFuture, join_all};
@@ -59,7 +62,28 @@ impl Administration {
         Box::pin(async move {
             let storage = &self.gateway.storage;
             let (buckets, records) = (storage.buckets.list_records(None).await?, storage.usage_records().await?);
-            self.report_of(buckets, records, after, rows_max).await
+            let following = buckets.iter().filter(|bucket| bucket.name.as_str() > after);
+            let is_cut = following.clone().nth(rows_max).is_some();
+            let rows = following.take(rows_max).map(|bucket| bucket.id).collect();
+            Ok(UsageReport { is_cut, ..self.report_of(buckets, records, rows).await? })
+        })
+    }
+
+    /// As [`Self::usage_report`], but lists the `rows_max` buckets with the most bytes. A measured bucket competes with
+    /// the size in its usage record.
+    pub fn largest_buckets(&self, rows_max: usize) -> BoxFuture<'_, Result<UsageReport>> {
+        Box::pin(async move {
+            let storage = &self.gateway.storage;
+            let (buckets, records) = (storage.buckets.list_records(None).await?, storage.usage_records().await?);
+            let (mut rows, unmeasured): (Vec<Tag>, Vec<Tag>) =
+                buckets.iter().map(|bucket| bucket.id).partition(|id| records.contains_key(id));
+            rows.sort_by_key(|id| Reverse(records[id].all.1));
+            let rows = rows.into_iter().take(rows_max).chain(unmeasured).collect();
+            let mut report = self.report_of(buckets, records, rows).await?;
+            report.rows.sort_by_key(|(usage, _)| Reverse(usage.bytes));
+            report.rows.truncate(rows_max);
+            report.rows.sort_by(|(left, _), (right, _)| left.bucket.name.cmp(&right.bucket.name));
+            Ok(UsageReport { is_cut: report.rows.len() < report.buckets, ..report })
         })
     }
 
@@ -71,28 +95,21 @@ impl Administration {
             let is_cut = buckets.len() > rows_max;
             buckets.truncate(rows_max);
             let records = storage.usage_records_of(&buckets).await?;
-            Ok(UsageReport { is_cut, ..self.report_of(buckets, records, after, rows_max).await? })
+            let rows = buckets.iter().map(|bucket| bucket.id).collect();
+            Ok(UsageReport { is_cut, ..self.report_of(buckets, records, rows).await? })
         })
     }
 
-    fn report_of<'a>(
-        &'a self,
+    fn report_of(
+        &self,
         buckets: Vec<BucketInfo>,
         records: BTreeMap<Tag, Usage>,
-        after: &'a str,
-        rows_max: usize,
-    ) -> BoxFuture<'a, Result<UsageReport>> {
+        rows: BTreeSet<Tag>,
+    ) -> BoxFuture<'_, Result<UsageReport>> {
         Box::pin(async move {
             let storage = &self.gateway.storage;
-            let first = buckets.partition_point(|bucket| bucket.name.as_str() <= after);
-            let next = buckets.get(first.saturating_add(rows_max));
-            let is_row =
-                |bucket: &BucketInfo| bucket.name.as_str() > after && next.is_none_or(|next| bucket.name < next.name);
-            let mut report = UsageReport {
-                is_cut: next.is_some(),
-                totals: figures(Usage::default(), 0, 0),
-                ..UsageReport::default()
-            };
+            let is_row = |bucket: &BucketInfo| rows.contains(&bucket.id);
+            let mut report = UsageReport { totals: figures(Usage::default(), 0, 0), ..UsageReport::default() };
             report.totals.extend([("objects", 0), ("bytes", 0), ("unmeasured_buckets", 0), ("damaged_indexes", 0)]);
             for buckets in buckets.chunks(READS_AT_ONCE) {
                 let mut reads = Vec::new();

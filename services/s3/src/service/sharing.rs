@@ -60,6 +60,10 @@ impl Service {
         let malformed = |error: String| refuse(S3ErrorCode::MalformedPolicy, format!("Invalid policy: {error}."));
         let policy = Policy::parse(&input.policy, PolicyKind::Bucket).map_err(malformed)?;
         policy.check_for_bucket(&input.bucket).map_err(malformed)?;
+        // A restore or a migration must keep a policy that its source has accepted.
+        if request.exchange.address.is_some() {
+            policy.check_allows_for_bucket(&input.bucket).map_err(malformed)?;
+        }
         let ids = principals::resolve(&self.gateway.storage, &policy).await.map_err(of_cluster)?.map_err(malformed)?;
         let block = self.access_settings(request).await?.access.block.unwrap_or_default();
         if block.block_public_policy && policy.is_public() {

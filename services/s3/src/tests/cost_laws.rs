@@ -56,6 +56,30 @@ async fn each_bucket_has_a_key_and_the_totals_read_no_index_beyond_the_page() {
     assert!(costs[1] <= costs[0] + tests_kit::count(0, 10), "{costs:?}");
 }
 
+#[tokio::test]
+async fn a_short_list_keeps_the_largest_buckets_whether_or_not_they_are_measured() {
+    let cluster = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+    let s3 = Administration::open(cluster.connect().await.unwrap()).await.unwrap();
+    s3.provide_user("ada").await.unwrap();
+    let client = s3.as_user("ada").await.unwrap();
+    for (name, size) in [("aaa", 1), ("bbb", 2), ("ccc", 30), ("ddd", 3), ("eee", 40)] {
+        client.create_bucket(name).await.unwrap();
+        client.put(name, "key", vec![7; size].into()).await.unwrap();
+    }
+    client.close().await.unwrap();
+    let all = s3.usage_report("", usize::MAX).await.unwrap().rows;
+    for measured in [0, 4, 5] {
+        let record = |bytes| Usage { all: (1, bytes), ..Usage::default() };
+        let records = Vec::from_iter(all[..measured].iter().map(|(usage, _)| (usage.bucket.id, record(usage.bytes))));
+        if !records.is_empty() {
+            s3.gateway.storage.store_usage(&records).await.unwrap();
+        }
+        let report = s3.largest_buckets(2).await.unwrap();
+        assert!(report.rows.iter().map(|(usage, _)| &usage.bucket.name).eq(["ccc", "eee"]), "{measured} measured");
+        assert_eq!((report.is_cut, report.buckets, report.totals["bytes"]), (true, 5, 76));
+    }
+}
+
 /// A write to a new bucket would read the usage of all buckets again.
 #[tokio::test]
 async fn a_write_within_the_quota_of_a_large_account_reads_no_other_bucket() {

@@ -1,6 +1,6 @@
-//! Finds mistakes that would silently disable a Deny. A new policy with one is refused; a stored policy still loads.
+//! Finds mistakes that would silently disable a statement. A new policy with one is refused; a stored one still loads.
 
-use super::{Policy, PolicyKind, Statement};
+use super::{Policy, PolicyKind, Selection, Statement};
 use crate::{
     Context,
     condition::{Condition, is_known_key},
@@ -30,15 +30,41 @@ fn can_have(action: &str, key: &str) -> bool {
     }
 }
 
+fn covers_objects(resource: &Pattern, bucket_arn: &str) -> bool {
+    resource.can_extend(&format!("{bucket_arn}/"))
+}
+
+fn covers_bucket(resource: &Pattern, bucket_arn: &str) -> bool {
+    resource.matches_arn(bucket_arn, &Context::default())
+        || (resource.variables().next().is_some() && covers_objects(resource, bucket_arn))
+}
+
 impl Policy {
+    /// Refuses a bucket policy with an Allow of which no action applies to any of its resources in this bucket.
+    #[doc(hidden)]
+    pub fn check_allows_for_bucket(&self, bucket: &str) -> Result<(), String> {
+        let arn = format!("arn:aws:s3:::{bucket}");
+        for (number, Statement { allows, actions, resources, .. }) in (1..).zip(&self.statements) {
+            let is_plain = |resources: &&Selection<Pattern>| *allows && !actions.is_negated && !resources.is_negated;
+            let Some(resources) = resources.as_ref().filter(is_plain) else { continue };
+            let reaches = |action| {
+                let covers = if is_object_action(action) { covers_objects } else { covers_bucket };
+                resources.items.iter().any(|resource| covers(resource, &arn))
+            };
+            let named = || actions.items.iter().flat_map(matching);
+            if !named().any(reaches) {
+                let keys = if named().any(is_object_action) { "/*" } else { "" };
+                return Err(format!("statement {number} allows nothing: expected a resource such as {arn}{keys}"));
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses a bucket policy with a misspelling, or with a Deny that cannot apply to this bucket.
     pub fn check_for_bucket(&self, bucket: &str) -> Result<(), String> {
         let arn = format!("arn:aws:s3:::{bucket}");
-        let covers_objects = |resource: &Pattern| resource.can_extend(&format!("{arn}/"));
-        let covers_bucket = |resource: &Pattern| {
-            resource.matches_arn(&arn, &Context::default())
-                || (resource.variables().next().is_some() && covers_objects(resource))
-        };
+        let covers_objects = |resource: &Pattern| covers_objects(resource, &arn);
+        let covers_bucket = |resource: &Pattern| covers_bucket(resource, &arn);
         for statement in &self.statements {
             statement.check_spelling(PolicyKind::Bucket)?;
             let Some(resources) = statement.denied_resources() else { continue };

@@ -143,3 +143,23 @@ fn a_deny_that_cannot_match_is_refused_and_still_loads() {
         assert!(found.contains(error) && found.is_empty() == error.is_empty(), "{action} on {resource}: {found}");
     }
 }
+
+#[test]
+fn an_allow_that_can_allow_nothing_is_refused_and_still_loads() {
+    for (actions, resource, advice) in [
+        (json!("s3:GetObject"), "b/*", None),
+        (json!("s3:GetObject"), "*", None),
+        (json!("s3:Get*"), "b", None),
+        (json!(["s3:GetObject", "s3:ListBucket"]), "b/${aws:username}/*", None),
+        (json!("s3:GetObject"), "b", Some(":::b/*")),
+        (json!("s3:ListBucket"), "b/*", Some(":::b")),
+        (json!("s3:*"), "c/*", Some(":::b/*")),
+    ] {
+        let resource = format!("arn:aws:s3:::{resource}");
+        let text = document(json!({ "Effect": "Allow", "Principal": "*", "Action": actions, "Resource": resource }));
+        let found = Policy::try_from(text).unwrap().check_allows_for_bucket("b").err();
+        let expected =
+            advice.map(|end| format!("statement 1 allows nothing: expected a resource such as arn:aws:s3{end}"));
+        assert_eq!(found, expected, "{actions} on {resource}");
+    }
+}

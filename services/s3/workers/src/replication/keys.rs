@@ -53,6 +53,7 @@ pub(super) struct Sender {
     owes_token: AtomicBool,
     pub has_diverged: AtomicBool,
     lacks_tags: AtomicBool,
+    needs_equal_parts: AtomicBool,
     lease_end_ms: Arc<AtomicU64>,
 }
 
@@ -62,6 +63,8 @@ pub(super) struct Transfer<'a> {
     pub client: &'a S3Client,
     /// Set once the destination has shown that it has no tags.
     pub lacks_tags: &'a AtomicBool,
+    /// Set once the destination has refused an object in unequal parts, and has taken it in equal ones.
+    pub needs_equal_parts: &'a AtomicBool,
     pub rule: &'a Rule,
     pub key: &'a str,
     pub version: &'a Version,
@@ -142,6 +145,7 @@ impl Sender {
             owes_token: AtomicBool::new(false),
             has_diverged: has_diverged.into(),
             lacks_tags: AtomicBool::new(false),
+            needs_equal_parts: AtomicBool::new(false),
             lease_end_ms,
         })
     }
@@ -237,8 +241,8 @@ impl Sender {
         let Some(rules) = self.store.bucket.replication()? else { return Ok(()) };
         let Some(rule) = rules.rules_to(self.stream.destination).next() else { return Ok(()) };
         let (key, version) = (if rule.prefix.is_empty() { "token" } else { &rule.prefix }, &Version::default());
-        let (store, client, lacks_tags) = (&self.store, &self.client, &self.lacks_tags);
-        call(&Transfer { store, client, lacks_tags, rule, key, version }, rules).await
+        let Self { store, client, lacks_tags, needs_equal_parts, .. } = self;
+        call(&Transfer { store, client, lacks_tags, needs_equal_parts, rule, key, version }, rules).await
     }
 
     /// Lets a token follow the last versions of a stream that comes to rest.
@@ -276,8 +280,8 @@ impl Sender {
         if self.now_ms() >= self.lease_end_ms.load(Relaxed) {
             return Err(Error::retry("the lease of the stream has ended").into());
         }
-        let transfer =
-            Transfer { store: &self.store, client: &self.client, lacks_tags: &self.lacks_tags, rule, key, version };
+        let Self { store, client, lacks_tags, needs_equal_parts, .. } = self;
+        let transfer = Transfer { store, client, lacks_tags, needs_equal_parts, rule, key, version };
         let outcome = match (self.is_ika, progress.phase) {
             (true, Phase::Data) if self.now_ms() > progress.queued_ms + ATTEMPTS_MS => Outcome::Impossible,
             (true, Phase::Data) => to_ika::send_version(&transfer).await.map(|()| Outcome::Sent(None))?,

@@ -74,11 +74,20 @@ fn part_sizes(own: &[u64], size: u64) -> Vec<u64> {
             own.into()
         }
         _ if size <= SINGLE_BYTES_MAX => Vec::new(),
-        _ => {
-            let part = DEFAULT_PART_BYTES.max(size.div_ceil(PARTS_MAX));
-            (0..size.div_ceil(part)).map(|before| part.min(size - before * part)).collect()
-        }
+        _ => equal_parts(size),
     }
+}
+
+/// Parts of one size, except for a smaller last one. Empty if a single PUT does.
+fn equal_parts(size: u64) -> Vec<u64> {
+    let part = DEFAULT_PART_BYTES.max(size.div_ceil(PARTS_MAX));
+    let count = if size > part { size.div_ceil(part) } else { 0 };
+    (0..count).map(|before| part.min(size - before * part)).collect()
+}
+
+/// Whether Cloudflare R2 takes these parts: all but the last have one size, and the last is not larger.
+fn are_equal(sizes: &[u64]) -> bool {
+    sizes.split_last().is_none_or(|(last, others)| others.iter().all(|size| *size == sizes[0] && size >= last))
 }
 
 /// CompleteMultipartUpload sends its status first. Only a whole document that is no error confirms the object.
@@ -260,8 +269,28 @@ impl Requests<'_> {
     }
 
     async fn put_object_once(&self) -> Result<String, SendError> {
+        let version = self.0.version;
+        let own = part_sizes(&version.attributes.part_sizes, version.size);
+        if are_equal(&own) {
+            return Box::pin(self.put_in(&own)).await;
+        }
+        if !self.0.needs_equal_parts.load(Relaxed) {
+            match Box::pin(self.put_in(&own)).await {
+                Err(SendError::Destination(failure)) if failure.is_any_of(&["InvalidPart"]) => {}
+                outcome => return outcome,
+            }
+        }
+        let id = Box::pin(self.put_in(&equal_parts(version.size))).await?;
+        if !self.0.needs_equal_parts.swap(true, Relaxed) {
+            let destination = &self.0.rule.destination;
+            tracing::info!(%destination, "the destination refuses unequal parts, so such objects get another ETag there");
+        }
+        Ok(id)
+    }
+
+    /// Uploads the version in parts of these sizes, or with one request.
+    async fn put_in(&self, sizes: &[u64]) -> Result<String, SendError> {
         let (version, parts) = (self.0.version, self.0.parts().await?);
-        let sizes = part_sizes(&version.attributes.part_sizes, version.size);
         if sizes.is_empty() {
             let reply = self.put(&[], self.object_headers(), &parts, 0..version.size).await?;
             return Ok(version_id(reply, false).await?);
@@ -270,7 +299,7 @@ impl Requests<'_> {
         let upload = Element::parse(&created).and_then(|root| root.text("UploadId").map(str::to_owned));
         let upload = upload
             .ok_or_else(|| Failure::from(Error::invalid("the reply to CreateMultipartUpload has no UploadId")))?;
-        let outcome = self.put_parts(&upload, &parts, &sizes).await;
+        let outcome = self.put_parts(&upload, &parts, sizes).await;
         if outcome.is_err()
             && let Err(Failure { error, .. }) =
                 self.document(Method::DELETE, &[("uploadId", &upload)], Vec::new(), String::new()).await
@@ -364,6 +393,16 @@ fn an_object_keeps_its_parts_unless_s3_would_refuse_them() {
     for size in [SINGLE_BYTES_MAX + 1, 5 << 40] {
         let sizes = part_sizes(&[], size);
         assert!(sizes.iter().sum::<u64>() == size && (2..=PARTS_MAX).contains(&(sizes.len() as u64)));
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn equal_parts_cover_an_object_of_any_size() {
+    assert_eq!([&[][..], &[7], &[7, 7, 1], &[7, 8, 1], &[7, 7, 8]].map(are_equal), [true, true, true, false, false]);
+    assert!(equal_parts(DEFAULT_PART_BYTES).is_empty());
+    for size in [DEFAULT_PART_BYTES + 1, 5 << 40] {
+        assert!(are_equal(&equal_parts(size)) && equal_parts(size).iter().sum::<u64>() == size);
     }
 }
 
