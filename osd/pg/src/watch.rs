@@ -174,14 +174,17 @@ impl Watches {
 
     fn remove(&mut self, object: &ObjectId, key: WatchKey) {
         let Some(watches) = self.objects.get_mut(object) else { return };
-        if let Some(Watch { expires: Some(at), .. }) = watches.remove(&key) {
+        let expires = watches.remove(&key).and_then(|watch| watch.expires);
+        if let Some(at) = expires {
             self.expiries.remove(&(at, object.clone(), key));
         }
         if watches.is_empty() {
             self.objects.remove(object);
         }
         for notify in self.notifies.values_mut().filter(|notify| notify.object == *object) {
-            if notify.waiting.remove(&key) {
+            // Ceph: a watcher that has left did not miss the notification. Unlike Ceph: one that has expired did, because
+            // it may still believe that it watches.
+            if notify.waiting.remove(&key) && expires.is_none() {
                 notify.missed.insert(key);
             }
         }

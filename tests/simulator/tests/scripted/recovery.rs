@@ -158,3 +158,33 @@ fn an_unfound_object_does_not_stop_the_backfill_of_others() {
         script.wait_until_healed();
     }
 }
+
+/// Only a second failure can cost the earlier version of an object whose write was in flight.
+#[test]
+fn an_object_survives_the_loss_of_any_one_osd_whichever_osds_its_write_has_reached() {
+    let pools: [(usize, fn() -> Script); 4] = [
+        (2, || Script::replicated(2)),
+        (3, || Script::replicated(3)),
+        (3, || Script::erasure(2, 1)),
+        (4, || Script::erasure(2, 2)),
+    ];
+    for (size, start) in pools {
+        // The bits of `missed` are positions in the acting set. The primary always has the write.
+        for (missed, lost) in (2..1 << size).step_by(2).flat_map(|missed| (0..size).map(move |lost| (missed, lost))) {
+            let mut script = start();
+            let (acting, [old, new]) = (script.acting(), [b'o', b'n'].map(|byte| vec![byte; 16 << 10]));
+            script.write("object", old.clone());
+            let cut_off = Vec::from_iter((0..size).filter(|at| missed >> at & 1 == 1).map(|at| acting[at]));
+            script.drop_messages(move |to, body| cut_off.contains(&to) && matches!(body, PgBody::Replicate(_)));
+            let write = script.send("object", vec![SubOp::WriteFull(new.clone().into())]);
+            script.pass(Duration::from_secs(1));
+            assert!(!script.has_reply(write));
+            script.kill(acting[lost]);
+            script.drop_messages(|_, _| false);
+            script.command(&format!("osd out {}", acting[lost]));
+            script.wait_until_healed();
+            let found = script.read("object").unwrap();
+            assert!(found == old || found == new, "{size} OSDs, missed {missed:b}, lost {lost}");
+        }
+    }
+}

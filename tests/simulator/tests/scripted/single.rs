@@ -342,7 +342,7 @@ fn ending_a_watch_and_removing_the_object_release_who_waits() {
     assert!(single.outcome(asked).is_none());
     single.one(4, SubOp::Remove).expect("is removed");
     let (answers, missed) = notified(single.outcome(asked));
-    assert_eq!((answers.len(), missed), (0, vec![(ClientId(1), 5), (ClientId(2), 6)]));
+    assert_eq!((answers, missed), (vec![], vec![]), "a watcher that has left has not missed it");
     for op in [SubOp::ListWatchers, SubOp::WatchPing { cookie: 6 }, SubOp::Unwatch { cookie: 6 }] {
         assert_eq!(single.one(2, op), Err(ErrorKind::NotFound));
     }
