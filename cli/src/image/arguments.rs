@@ -168,9 +168,14 @@ pub(super) struct Layout {
 
 impl Layout {
     /// Makes the features of `source` the default, so that the copy of a shared disk is shared.
-    pub fn inheriting(mut self, source: &Image) -> Self {
+    pub fn inheriting(self, source: &Image) -> Self {
+        self.with_default_features(source.features())
+    }
+
+    /// Uses these features unless the user has named others.
+    pub fn with_default_features(mut self, features: Vec<&str>) -> Self {
         if self.image_feature.is_empty() {
-            self.image_feature = source.features().into_iter().map(str::to_owned).collect();
+            self.image_feature = features.into_iter().map(str::to_owned).collect();
         }
         self
     }

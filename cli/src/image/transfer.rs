@@ -158,6 +158,7 @@ pub(super) async fn run(session: &Session, command: TransferCommand) -> Result<(
             }
             let mut reader = StreamReader::new(source.reader());
             let header = reader.export_header().await?;
+            let layout = layout.with_default_features(reader.features().unwrap_or_default());
             let fill =
                 async |image: &Image| block_transfer::import_image_diffs(image, &header, &mut reader, &progress).await;
             session.create_filled(&spec, 0, &layout, header.object_size, fill).await

@@ -324,6 +324,12 @@ class Images(unittest.TestCase):
         self.api.remove(self.io, "a")
         self.assertEqual(self.api.list(self.io), [])
 
+    def test_progress_of_an_empty_image_has_a_total(self):
+        self.image.close()
+        totals = []
+        self.api.remove(self.io, "a", on_progress=lambda _, total: totals.append(total) or 0)
+        self.assertTrue(totals and all(totals), totals)
+
     def test_asynchronous_calls(self):
         opened, read = [], []
         self.api.aio_open_image(lambda _, image: opened.append(image), self.io, "a").wait_for_complete_and_cb()

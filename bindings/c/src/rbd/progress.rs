@@ -28,8 +28,9 @@ impl Reporter {
         operation: impl AsyncFnOnce(block::Progress<'_>) -> client::Result<T>,
     ) -> Result<T> {
         let (sender, mut reports) = watch::channel((0, 0));
+        // Callbacks divide by the total, so work of size zero is reported as one finished step.
         let progress = |done, total| {
-            sender.send_replace((done, total));
+            sender.send_replace(if total == 0 { (1, 1) } else { (done, total) });
         };
         let mut operation = Box::pin(operation(&progress));
         let Self(Some(callback), argument) = self else { return connection.run(operation) };

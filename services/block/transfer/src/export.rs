@@ -39,7 +39,7 @@ pub async fn export_image(image: &Image, output: impl AsyncWrite + Unpin, progre
     metadata.retain(|key, _| !block::is_state_key(key));
     let header = ExportHeader { object_size: Some(image.object_size()), metadata, diffs: snapshots.len() as u64 + 1 };
     let mut writer = StreamWriter::new(output, Version::V2);
-    writer.export_header(&header).await?;
+    writer.export_header(&header, client::ceph::feature_flags(image.features())?).await?;
     let (mut options, mut base, mut passed) = (DiffOptions::default(), None, 0u64);
     for snapshot in snapshots {
         let view = image.at_snapshot_id(snapshot.id).await?;

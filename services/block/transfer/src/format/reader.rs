@@ -25,13 +25,23 @@ pub struct StreamReader<R> {
     size: Option<u64>,
     /// The part of the current write record that has not been read.
     unread: Range<u64>,
+    /// The `RBD_FEATURE_*` flags that the export header declares.
+    feature_flags: Option<u64>,
 }
 
 impl<R: AsyncRead + Unpin> StreamReader<R> {
     /// A reader at the start of a stream.
     pub fn new(input: R) -> Self {
         let input = BufReader::with_capacity(BUFFER_BYTES, input);
-        Self { input, position: 0, version: Version::V2, size: None, unread: 0..0 }
+        Self { input, position: 0, version: Version::V2, size: None, unread: 0..0, feature_flags: None }
+    }
+
+    /// The features in the export header that has been read, without those that ika does not have. `None` if the header
+    /// names no features.
+    pub fn features(&self) -> Option<Vec<&'static str>> {
+        let flags = self.feature_flags?;
+        let is_set = |name: &&str| client::ceph::feature_flags([*name]).is_ok_and(|flag| flags & flag != 0);
+        Some(block::FEATURES.iter().copied().filter(is_set).collect())
     }
 
     /// Reads an export file up to its first diff.
@@ -59,7 +69,8 @@ impl<R: AsyncRead + Unpin> StreamReader<R> {
                         .ok_or_else(|| self.invalid(format!("the metadata exceeds {METADATA_BYTES_MAX} bytes")))?;
                     header.metadata.insert(self.string(NAME_BYTES_MAX).await?, self.string(length).await?);
                 }
-                // Features and striping describe how Ceph stores the image, not its content.
+                b'T' => self.feature_flags = Some(self.u64().await?),
+                // Striping describes how Ceph stores the image, not its content.
                 _ => self.skip(length).await?,
             }
             self.expect_length(tag, Some(length), self.position - start)?;

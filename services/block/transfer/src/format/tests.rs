@@ -45,7 +45,7 @@ fn write((export, header, changes): &Content, version: Version) -> Vec<u8> {
     let mut writer = StreamWriter::new(&mut bytes, version);
     block_on(async {
         if let Some(export) = export {
-            writer.export_header(export).await.unwrap();
+            writer.export_header(export, 0b11_1101).await.unwrap();
         }
         writer.diff_header(header).await.unwrap();
         for change in changes {

@@ -8,8 +8,6 @@ use tokio::io::{AsyncWrite, AsyncWriteExt, BufWriter};
 use super::records::{DIFFS_BANNER, DiffHeader, EXPORT_BANNER, ExportHeader, Version};
 use crate::change::Change;
 
-/// Ceph's feature bits for layering, exclusive-lock, object-map, fast-diff and deep-flatten.
-const FEATURE_BITS: u64 = 0b11_1101;
 const BUFFER_BYTES: usize = 256 << 10;
 
 pub(crate) struct StreamWriter<W> {
@@ -22,11 +20,11 @@ impl<W: AsyncWrite + Unpin> StreamWriter<W> {
         Self { output: BufWriter::with_capacity(BUFFER_BYTES, output), version }
     }
 
-    pub async fn export_header(&mut self, header: &ExportHeader) -> Result<()> {
+    pub async fn export_header(&mut self, header: &ExportHeader, feature_flags: u64) -> Result<()> {
         self.put(EXPORT_BANNER).await?;
         if let Some(object_size) = header.object_size {
             for (tag, value) in
-                [(b'O', object_size.ilog2().into()), (b'T', FEATURE_BITS), (b'U', object_size), (b'C', 1)]
+                [(b'O', object_size.ilog2().into()), (b'T', feature_flags), (b'U', object_size), (b'C', 1)]
             {
                 self.record(tag, &[&value.to_le_bytes()]).await?;
             }

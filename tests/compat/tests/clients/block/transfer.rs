@@ -55,6 +55,13 @@ async fn images_move_with_their_snapshots() -> Result<()> {
     site.image_with_input("import --export-format 2 - whole", &export)?;
     ensure!(site.json("snap ls whole")?[0]["protected"] == "true");
     ensure!(site.json("image-meta list whole")? == json!({ "owner": "ada" }));
+    site.image("create shared --size 1 --image-shared")?;
+    site.image_with_input(
+        "import --export-format 2 - still-shared",
+        &site.image("export --export-format 2 shared -")?,
+    )?;
+    let features = |image: &str| site.json(&format!("info {image}")).map(|info| info["features"].clone());
+    ensure!(features("still-shared")? == features("shared")? && features("shared")? != features("whole")?);
 
     site.image("create backup --size 1")?;
     for selection in ["source@a", "--from-snap a source@b", "--from-snap b source"] {
