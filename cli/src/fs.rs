@@ -3,14 +3,10 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use client::{Cluster, CommandArguments, CommandReply, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
+use client::{Cluster, CommandReply, Error, ErrorCode, ErrorKind, Result, mds::FsMap};
 use filesystem::{SnapshotInfo, VolumeAdmin};
-use replies::{
-    commands::{Syntax, find},
-    fs::FsStatus,
-};
+use replies::commands::{Syntax, find};
 use serde_json::{Value, json};
-use tokio::time::interval;
 
 use crate::{
     Declare,
@@ -24,10 +20,6 @@ use crate::{
     },
     monitor::{self, describe_commands},
 };
-
-/// How long a snapshot command waits for the monitors to learn of its change, and how often it checks.
-const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
-const REPORT_POLL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum FsCommand {
@@ -103,9 +95,9 @@ pub(crate) struct Subvolume {
     vol_name: String,
     /// The subvolume
     sub_name: String,
-    /// Accepted for scripts written for Ceph
-    #[arg(long = "group_name", alias = "group-name", value_parser = ["_nogroup"], hide = true)]
-    _group: Option<String>,
+    /// The group of the subvolume
+    #[arg(long = "group_name", alias = "group-name", value_name = "GROUP")]
+    group: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -256,12 +248,13 @@ async fn clients(cluster: &Cluster, command: ClientCommand, console: Console) ->
 }
 
 async fn snapshots(cluster: &Cluster, command: SnapshotCommand, console: Console) -> Result<()> {
-    let Subvolume { vol_name, sub_name, .. } = match &command {
+    let Subvolume { vol_name, sub_name, group } = match &command {
         SnapshotCommand::Ls(subvolume) => subvolume,
         SnapshotCommand::Create(snapshot) | SnapshotCommand::Info(snapshot) | SnapshotCommand::Rm { snapshot, .. } => {
             &snapshot.subvolume
         }
     };
+    let sub_name = &client::mds::subvolume_name(group.as_deref(), sub_name);
     let created =
         |snapshot: &SnapshotInfo| time(u64::try_from(snapshot.created.seconds).unwrap_or(0).saturating_mul(1000));
     let describe = |snapshot: &SnapshotInfo| json!({ "name": snapshot.name, "created_at": created(snapshot) });
@@ -311,6 +304,8 @@ async fn remove_with_backup_snapshots(cluster: &Cluster, words: &[&str], console
     let named = find(&table, |row| &row.prefix, words).and_then(|command| command.bind(words, Syntax::Exact).ok());
     let names = named.as_ref().and_then(|named| named.get("vol_name").zip(named.get("sub_name")));
     let Some((file_system, subvolume)) = names else { return Err(refusal) };
+    let group = named.as_ref().and_then(|named| named.get("group_name"));
+    let subvolume = &client::mds::subvolume_name(group.map(String::as_str), subvolume);
     let clear = async |admin: &VolumeAdmin| {
         let snapshots = admin.snapshots().await?;
         if !snapshots.iter().all(|snapshot| block::is_backup_snapshot(&snapshot.name)) {
@@ -337,21 +332,8 @@ pub(crate) async fn create(call: &Call<'_>) -> Result<()> {
     monitor::print(call, &reply).await
 }
 
-/// Waits until the monitors know the number of snapshots, by which they accept or refuse a following `subvolume rm`.
 async fn await_report(cluster: &Cluster, admin: &VolumeAdmin, file_system: &str, subvolume: &str, console: Console) {
-    let reported = async {
-        let (id, mut poll) = (FsMap::of(&cluster.map())?.subvolume(file_system, subvolume)?.id, interval(REPORT_POLL));
-        loop {
-            poll.tick().await;
-            let arguments = CommandArguments::from([("fs".to_owned(), file_system.to_owned())]);
-            let (status, count) =
-                (cluster.command_as::<FsStatus>("fs status", arguments).await?, admin.status().await?);
-            if status.volumes.iter().any(|volume| volume.id == id.0 && volume.snapshots == Some(count.snapshots)) {
-                return Ok::<_, Error>(());
-            }
-        }
-    };
-    if !matches!(tokio::time::timeout(REPORT_TIMEOUT, reported).await, Ok(Ok(()))) {
+    if !admin.await_report(cluster, file_system, subvolume).await {
         console.remark("the change is durable, but the monitors have not confirmed the new number of snapshots");
     }
 }

@@ -34,7 +34,8 @@ pub use types::Epoch;
 impl Cluster {
     /// Opens another connection with the same configuration and options, and a new client id.
     ///
-    /// The new connection inherits the epoch barrier. A fence of either connection does not affect the other.
+    /// The new connection inherits the epoch barrier, unless the cluster [has another history](Self::has_other_history).
+    /// A fence of either connection does not affect the other.
     pub async fn connect_again(&self) -> Result<Self> {
         let cluster = self.reconnect(self.monitor_timeout()).await?;
         Ok(cluster.with_timeouts(self.submitter().timeout, self.monitor_timeout()))
@@ -65,7 +66,10 @@ impl Cluster {
         config.monitors.retain(|address| !current.contains(address));
         config.monitors.splice(0..0, current);
         let cluster = Self::connect_with(&config, Options { timeout, ..options.clone() }).await?;
-        cluster.set_epoch_barrier(self.epoch_barrier()).await?;
+        // The epochs of another history mean nothing, and an idle cluster would never reach them.
+        if !self.has_other_history() {
+            cluster.set_epoch_barrier(self.epoch_barrier()).await?;
+        }
         Ok(cluster)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 pub use auth::{MdsCapabilities, ServiceKeys, VolumeAccess};
 use bytes::Bytes;
-pub use map::fs::{FileSystemEntry, FsMap, MdsEntry, SUBVOLUMES_DIRECTORY, Volume, VolumeId};
+pub use map::fs::{FileSystemEntry, FsMap, MdsEntry, SUBVOLUMES_DIRECTORY, Volume, VolumeId, subvolume_name};
 use net::{
     Credential, Identity, PeerAddress,
     data::{SessionReceiver, SessionSender},

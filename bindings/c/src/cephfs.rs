@@ -16,5 +16,4 @@ mod names;
 mod session;
 mod unsupported;
 mod values;
-mod virtual_xattrs;
 mod xattrs;

@@ -19,6 +19,7 @@ pub(crate) mod read_op;
 pub(crate) mod service;
 mod snapshots;
 mod step;
+mod subvolume_snapshots;
 pub(crate) mod unsupported;
 pub(crate) mod watch;
 pub(crate) mod write_op;

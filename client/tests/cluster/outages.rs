@@ -143,8 +143,9 @@ async fn a_client_does_not_wait_for_an_epoch_that_an_idle_cluster_has_lost() {
         pool.cluster().command_line(&["osd", verb, "noout"], "").await.unwrap();
     }
     let lost = pool.cluster().refresh_map().await.unwrap().epoch();
+    pool.cluster().set_epoch_barrier(lost).await.unwrap();
     memory.revert(&machine).await.unwrap();
     let refusal = pool.object("stale").write_full("x").await.unwrap_err();
     assert!(refusal.code() == Some(ErrorCode::Blocklisted) && pool.cluster().has_other_history(), "{refusal}");
-    assert!(memory.connect().await.unwrap().map().epoch() < lost);
+    assert!(pool.cluster().connect_again().await.unwrap().map().epoch() < lost);
 }

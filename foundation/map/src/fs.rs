@@ -23,6 +23,20 @@ pub const FILE_SYSTEMS_MAX: usize = 64;
 pub const NAME_BYTES_MAX: usize = 128;
 /// The directory of the root volume that stands for the subvolumes.
 pub const SUBVOLUMES_DIRECTORY: &str = "/volumes";
+/// Ceph's name for the group of the subvolumes that were created without one.
+pub const DEFAULT_GROUP: &str = "_nogroup";
+const GROUP_SEPARATOR: char = '+';
+
+/// The name in the map of a group's subvolume (decision 0841).
+pub fn subvolume_name(group: Option<&str>, name: &str) -> String {
+    let group = group.filter(|group| !group.is_empty() && *group != DEFAULT_GROUP);
+    group.map_or_else(|| name.to_owned(), |group| format!("{group}{GROUP_SEPARATOR}{name}"))
+}
+
+/// Splits a subvolume's name in the map into its group, if it has one, and its name within that group.
+pub fn group_of(subvolume: &str) -> (Option<&str>, &str) {
+    subvolume.split_once(GROUP_SEPARATOR).map_or((None, subvolume), |(group, name)| (Some(group), name))
+}
 
 /// A file system: a root volume and any number of subvolumes.
 #[derive(Debug, Clone, PartialEq, Eq)]

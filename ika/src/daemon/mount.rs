@@ -25,6 +25,9 @@ use crate::{
 
 /// Mounts a file system. Without `--foreground`, returns as soon as the mount serves.
 pub fn execute(mut arguments: Mount) -> Result<()> {
+    if arguments.options.iter().any(|option| option == "remount") {
+        return remount(arguments);
+    }
     let options = arguments.apply_options()?;
     let standby = arguments.standby_of.map(|_| fuse::Standby::inherit()).transpose().context("inherit the mount")?;
     if standby.is_none() {
@@ -71,6 +74,23 @@ pub fn execute(mut arguments: Mount) -> Result<()> {
         let mounted = mounted.with_context(|| format!("mount on {}", directory.display())).inspect_err(report);
         serve(&fs, mounted, &arguments, standby_command(&arguments, &options, &session), shutdown).await
     })
+}
+
+/// Changes the kernel's flags of an existing mount. mount(8) adds the options from the mount table or from fstab.
+fn remount(mut arguments: Mount) -> Result<()> {
+    let is_from_kernel = |name: &str| matches!(name, "remount" | "user_id" | "group_id" | "blksize");
+    arguments.options.retain(|option| !is_from_kernel(option.split('=').next().unwrap_or_default()));
+    let is_fixed =
+        |option: &&String| option.contains('=') && !option.starts_with("x-") || fuse::Options::is_fixed(option);
+    let fixed: Vec<String> = arguments.options.iter().filter(is_fixed).cloned().collect();
+    let (options, directory) = (arguments.apply_options()?, &arguments.directory);
+    (directory.canonicalize())
+        .and_then(|directory| fuse::remount(&directory, &options))
+        .with_context(|| format!("cannot remount {}", directory.display()))?;
+    if !fixed.is_empty() {
+        eprintln!("note: these options keep the values that they had at the mount: {}", fixed.join(", "));
+    }
+    Ok(())
 }
 
 /// Waits for the death of the parent, and then serves its mount.

@@ -256,6 +256,9 @@ impl Inode {
 
     /// Checks a combination of [`READ`], [`WRITE`] and [`EXECUTE`] against the mode and the access ACL.
     pub fn check_access(&self, caller: &Credentials, wanted: u32) -> Result<(), Errno> {
+        if wanted & WRITE != 0 {
+            self.check_flags(&[crate::Flag::Immutable], caller)?;
+        }
         let has = |bits: u32| bits & wanted == wanted;
         let is_allowed = match &self.access_acl {
             _ if caller.is_checked => true,
@@ -275,6 +278,13 @@ impl Inode {
             _ if self.mode & 0o010 != 0 => self.mode & (SET_UID | SET_GID),
             _ => self.mode & SET_UID,
         }
+    }
+
+    /// The set-id bits that such a change by this caller clears. As on Linux, a caller outside the file's group also
+    /// clears the set-group-ID bit of a file that the group cannot execute.
+    pub fn set_id_bits_for(&self, caller: &Credentials) -> u32 {
+        let is_stranger = self.kind != FileKind::Directory && !caller.may_keep_set_gid(self.gid);
+        self.set_id_bits() | if is_stranger { self.mode & SET_GID } else { 0 }
     }
 
     /// Whether the inode has the xattr [`CAPABILITIES_XATTR`].

@@ -24,6 +24,7 @@ pub mod deferred;
 mod errno;
 mod event;
 mod exclusive;
+mod flags;
 pub mod format;
 mod grants;
 mod holes;
@@ -43,6 +44,7 @@ mod store;
 pub use acl::{ACCESS_ACL, Acl, DEFAULT_ACL};
 pub use errno::Errno;
 pub use event::{Access, Action, Config, ConnectionId, Event, Io, IoId, IoResult, Now, Peer, PlantedBug, Stored};
+pub use flags::{COPIER, Flag};
 pub use holes::Holes;
 pub use inode::{
     CAPABILITIES_XATTR, Credentials, EXECUTE, FILE_BYTES_MAX, FileKind, INO_BITS, Ino, Inode, NAME_BYTES_MAX,

@@ -2,13 +2,14 @@
 
 use std::{fmt, sync::Arc, time::Duration};
 
-use client::Cluster;
+use client::{Cluster, CommandArguments, mds::FsMap};
 use futures::StreamExt;
 use mds_state::{
     Errno,
     control::{Control, MIRROR_SESSION, MIRROR_SNAPSHOT_PREFIX, PAUSE_MAX},
     protocol::{CheckReport, ClientMessage, Operation, Outcome, ServerMessage, SnapshotInfo, VolumeStatus},
 };
+use replies::fs::FsStatus;
 use types::{Error, ErrorKind, Result};
 
 use crate::{
@@ -20,6 +21,9 @@ use crate::{
 
 /// The pause before a salvage request is sent again.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// How long a snapshot command waits for the monitors to learn of its change, and how often it checks.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPORT_POLL: Duration = Duration::from_millis(50);
 
 /// Status, snapshots, consistency checks and evictions of one volume.
 pub struct VolumeAdmin {
@@ -245,6 +249,25 @@ impl VolumeAdmin {
     /// Removes a snapshot. Its space is reclaimed in the background.
     pub async fn remove_snapshot(&self, name: &str) -> Result<()> {
         self.run(Operation::RemoveSnapshot(name.to_owned())).await.map(drop)
+    }
+
+    /// Waits up to 5 s until the monitors know the number of this subvolume's snapshots, by which they accept or refuse a
+    /// following `fs subvolume rm`. Returns whether they do.
+    pub async fn await_report(&self, cluster: &Cluster, file_system: &str, subvolume: &str) -> bool {
+        let reported = async {
+            let id = FsMap::of(&cluster.map())?.subvolume(file_system, subvolume)?.id;
+            let mut poll = tokio::time::interval(REPORT_POLL);
+            loop {
+                poll.tick().await;
+                let arguments = CommandArguments::from([("fs".to_owned(), file_system.to_owned())]);
+                let status: FsStatus = cluster.command_as("fs status", arguments).await?;
+                let count = Some(self.status().await?.snapshots);
+                if status.volumes.iter().any(|volume| volume.id == id.0 && volume.snapshots == count) {
+                    return Ok::<_, Error>(());
+                }
+            }
+        };
+        matches!(tokio::time::timeout(REPORT_TIMEOUT, reported).await, Ok(Ok(())))
     }
 
     /// Verifies the volume's metadata, and repairs it if asked to. Changes by clients wait only for the repair.

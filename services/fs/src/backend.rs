@@ -33,6 +33,10 @@ pub trait Backend: Send + Sync + 'static {
     fn defers_metadata(&self, _volume: u64) -> Result<bool> {
         Ok(false)
     }
+    /// How often the cluster has returned to an earlier state since the mount began.
+    fn reverts(&self) -> u64 {
+        0
+    }
     /// Whether the client verifies the invariants of its recalls after each event, which visits every cached inode.
     fn checks_invariants(&self) -> bool {
         false
@@ -55,6 +59,10 @@ pub trait Attachment: Send + Sync + 'static {
     }
     /// Whether the release gate allows the delegation of locks.
     fn has_release_5(&self) -> bool {
+        true
+    }
+    /// Whether the release gate allows the flags of `chattr`.
+    fn has_release_7(&self) -> bool {
         true
     }
     /// Makes later attachments use ids that the monitors assign. Returns whether this attachment has a child id.

@@ -6,3 +6,4 @@ mod files;
 mod layout;
 mod locks;
 mod names;
+mod virtual_xattrs;

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -27,8 +27,15 @@ use crate::{
     timestamp,
 };
 
-pub(crate) struct ClusterBackend {
+/// The mount's connection to the cluster.
+struct Parent {
     cluster: Cluster,
+    /// The earlier connections, which were replaced because the cluster had returned to an earlier state.
+    replaced: u64,
+}
+
+pub(crate) struct ClusterBackend {
+    parent: Mutex<Parent>,
     clock: ClusterClock,
     name: String,
     root: VolumeId,
@@ -50,9 +57,26 @@ impl ClusterBackend {
             ClusterClock::local()
         });
         let (avoids_child_ids, paths) = Default::default();
-        let backend =
-            Self { cluster: cluster.clone(), clock, name: name.to_owned(), root, avoids_child_ids, paths, is_mirror };
+        let parent = Mutex::new(Parent { cluster: cluster.clone(), replaced: 0 });
+        let backend = Self { parent, clock, name: name.to_owned(), root, avoids_child_ids, paths, is_mirror };
         Ok((Arc::new(backend), map))
+    }
+
+    fn parent(&self) -> MutexGuard<'_, Parent> {
+        self.parent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The mount's connection, or a new one if the cluster no longer knows it.
+    async fn cluster(&self) -> Result<Cluster> {
+        let cluster = self.parent().cluster.clone();
+        if !cluster.has_other_history() {
+            return Ok(cluster);
+        }
+        let (cluster, mut parent) = (cluster.connect_again().await?, self.parent());
+        if parent.cluster.has_other_history() {
+            *parent = Parent { cluster, replaced: parent.replaced + 1 };
+        }
+        Ok(parent.cluster.clone())
     }
 
     /// Monitors that have returned to an earlier state give the id of a subvolume to the next new one.
@@ -63,10 +87,11 @@ impl ClusterBackend {
 
     /// A handle without timeouts: a write that timed out could still take effect after its lease was returned.
     async fn new_client(&self) -> Result<Cluster> {
-        if self.avoids_child_ids.load(Ordering::Relaxed) || !self.cluster.map().daemons_support(Release::FOURTH) {
-            return self.cluster.connect_without_timeout().await;
+        let cluster = self.cluster().await?;
+        if self.avoids_child_ids.load(Ordering::Relaxed) || !cluster.map().daemons_support(Release::FOURTH) {
+            return cluster.connect_without_timeout().await;
         }
-        let (parent, id) = (self.cluster.with_timeouts(None, None), self.cluster.client_id().root());
+        let (parent, id) = (cluster.with_timeouts(None, None), cluster.client_id().root());
         if parent.refresh_map().await?.map().is_blocklisted(id) {
             return Err(Error::denied(format!("{id} is blocklisted, and with it all its volumes")));
         }
@@ -89,7 +114,8 @@ impl Backend for ClusterBackend {
 
     fn subvolumes(&self, refresh: bool) -> BoxFuture<'_, Result<Vec<Subvolume>>> {
         async move {
-            let map = if refresh { self.cluster.refresh_map().await? } else { self.cluster.map() };
+            let cluster = self.cluster().await?;
+            let map = if refresh { cluster.refresh_map().await? } else { cluster.map() };
             let map = FsMap::of(map.map())?;
             let existing = map.volumes_of(&self.name).filter(|volume| !volume.is_removed);
             Ok(existing
@@ -100,9 +126,14 @@ impl Backend for ClusterBackend {
     }
 
     fn defers_metadata(&self, volume: u64) -> Result<bool> {
-        let map = self.cluster.map();
+        let map = self.parent().cluster.map();
         let entry = FsMap::of(map.map())?.volumes.remove(&VolumeId(volume));
         entry.map_or(Ok(false), |entry| entry.defers_metadata(map.map()))
+    }
+
+    fn reverts(&self) -> u64 {
+        let parent = self.parent();
+        parent.replaced + u64::from(parent.cluster.has_other_history())
     }
 
     fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
@@ -216,6 +247,10 @@ impl Attachment for VolumeAttachment {
 
     fn has_release_5(&self) -> bool {
         self.pool.cluster().map().map().daemons_support(Release::FIFTH)
+    }
+
+    fn has_release_7(&self) -> bool {
+        self.pool.cluster().map().map().daemons_support(Release::SEVENTH)
     }
 
     fn give_up_child_ids(&self) -> bool {

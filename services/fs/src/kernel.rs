@@ -4,7 +4,8 @@ use std::{any::Any, num::NonZeroU64, ops::Range, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
-use mds_state::{Credentials, Errno, FileKind, Inode, protocol::IO_BYTES_MAX};
+pub use mds_state::Inode;
+use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
 use types::Time;
 
 use crate::{
@@ -367,6 +368,9 @@ impl FileSystem {
         let file = self.writable_file(handle)?;
         if data.is_empty() {
             return Ok(SentSize::default());
+        }
+        if !appends && route != Route::WriteBack {
+            self.check_overwrite(&file).await?;
         }
         file.volume.write_for_kernel(file.id.number(), handle, (offset, appends), data, route, prepare).await
     }

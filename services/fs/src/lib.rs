@@ -27,7 +27,8 @@ mod volume;
 pub use admin::{PausedVolume, VolumeAdmin};
 pub use admission::Admission;
 pub use mds_state::{
-    Credentials, Errno, FILE_BYTES_MAX, FileKind, Lock, LockKind, NAME_BYTES_MAX, OBJECT_BYTES, Timestamp,
+    COPIER, Credentials, Errno, FILE_BYTES_MAX, FileKind, Flag, Lock, LockKind, NAME_BYTES_MAX, OBJECT_BYTES,
+    Timestamp,
     control::MIRROR_SESSION,
     protocol::{CheckReport, SessionInfo, SetAttr, SetTime, SnapshotInfo, VolumeStatus},
 };

@@ -93,6 +93,8 @@ pub(crate) struct Volume {
     /// Held during a request for exclusive leases.
     delegating: tokio::sync::Mutex<()>,
     runtime: runtime::Handle,
+    /// [`Backend::reverts`] at the start.
+    reverts: u64,
 }
 
 #[derive(Default)]
@@ -164,7 +166,9 @@ impl Volume {
     pub fn start(backend: Arc<dyn Backend>, id: u64, root: InodeId, front_end: Arc<FrontEnd>) -> Arc<Self> {
         let (changed, slots) = (Notify::new(), Arc::new(Semaphore::new(SLOTS.into())));
         let (state, delegating, runtime) = (Mutex::default(), Default::default(), runtime::Handle::current());
-        let volume = Arc::new(Self { id, backend, root, front_end, state, changed, slots, delegating, runtime });
+        let reverts = backend.reverts();
+        let volume =
+            Arc::new(Self { id, backend, reverts, root, front_end, state, changed, slots, delegating, runtime });
         tokio::spawn(Arc::clone(&volume).keep_session());
         tokio::spawn(Arc::clone(&volume).tick());
         tokio::spawn(Arc::clone(&volume).poll_sizes());

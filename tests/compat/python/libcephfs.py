@@ -1,5 +1,6 @@
 """Ceph's Python binding on our libcephfs. The cluster has the file system `home`."""
 
+import errno
 import fcntl
 import json
 import os
@@ -90,7 +91,7 @@ class Binding(unittest.TestCase):
     def test_quota_of_a_subvolume(self) -> None:
         command = {"prefix": "fs subvolume create", "vol_name": "home", "sub_name": "limited", "size": 1 << 30}
         with rados.Rados(conffile="") as cluster:
-            self.assertEqual(cluster.mon_command(json.dumps(command), b"")[0], 0)
+            self.assertEqual(cluster.mgr_command(json.dumps(command), b""), (0, b"", ""))
         fs, name = mount(b"/volumes/limited"), "ceph.quota.max_bytes"
         self.addCleanup(fs.shutdown)
         fs.mkdir("below", 0o755)
@@ -98,6 +99,29 @@ class Binding(unittest.TestCase):
         self.assertRaises(cephfs.NoData, fs.getxattr, "below", name)
         self.assertRaises(cephfs.NoData, self.fs.getxattr, "/", name)
         self.assertRaises(cephfs.OperationNotSupported, fs.setxattr, "/", name, b"1", 0)
+
+    def test_groups_and_snapshots_through_the_manager_commands(self) -> None:
+        with rados.Rados(conffile="") as cluster:
+
+            def run(prefix: str, code: int = 0, **arguments: object) -> object:
+                command = {"prefix": prefix, "vol_name": "home", "group_name": "csi", "format": "json", **arguments}
+                result, output, status = cluster.mgr_command(json.dumps(command), b"")
+                self.assertEqual((result, bool(status)), (code, code != 0), status)
+                return json.loads(output or "null")
+
+            run("fs subvolumegroup create")
+            run("fs subvolume create", sub_name="db")
+            snapshot = {"sub_name": "db", "snap_name": "first"}
+            run("fs subvolume snapshot create", **snapshot)
+            self.assertEqual(run("fs subvolume snapshot ls", sub_name="db"), [{"name": "first"}])
+            for info in run("fs subvolume info", sub_name="db"), run("fs subvolume snapshot info", **snapshot):
+                self.assertRegex(info["created_at"], r"^[\d-]{10} [\d:.]+$")
+            run("fs subvolume rm", -errno.ENOTEMPTY, sub_name="db")
+            run("fs subvolume snapshot rm", **snapshot)
+            run("fs subvolume snapshot rm", -errno.ENOENT, **snapshot)
+            run("fs subvolume snapshot rm", force=True, **snapshot)
+            run("fs subvolume rm", sub_name="db")
+            run("fs subvolumegroup rm")
 
     def test_another_mount(self):
         other = mount(b"/test_another_mount")

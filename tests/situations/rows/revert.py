@@ -1,6 +1,8 @@
 """A whole server returns to a snapshot of its machine, and goes on working."""
 
 import contextlib
+import errno
+import os
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -38,8 +40,8 @@ class Site:
         self.run(f"fs volume create {NAME}")
 
     @contextlib.contextmanager
-    def mounted(self) -> Iterator[Path]:
-        point = self.world.cluster.root / f"{NAME}-mount"
+    def mounted(self, name: str = "mount") -> Iterator[Path]:
+        point = self.world.cluster.root / f"{NAME}-{name}"
         point.mkdir(exist_ok=True)
         self.run(f"mount {NAME} {point}")
         try:
@@ -66,8 +68,16 @@ class Site:
             expect((point / file).read_bytes() == content, f"{what}: the file has other bytes")
 
 
-def sync(world: World, state: str) -> None:
-    """Lets each mirror's job run once, and expects this state of the image and the volume."""
+def is_stale(file: int) -> bool:
+    try:
+        os.pread(file, 1, 0)
+    except OSError as error:
+        return error.errno == errno.ESTALE
+    return False
+
+
+def sync(world: World, state: str, count: int = 2) -> None:
+    """Lets each mirror's job run once, and expects this state of all images and volumes."""
     cluster = world.cluster
     for job in (f"mirror-{resource.replace(':', '-')}" for resource in MIRRORS):
         is_idle = lambda job=job: cluster.json(f"job show {job}")["state"] != "running"
@@ -77,7 +87,7 @@ def sync(world: World, state: str) -> None:
         counts = lambda shown: (shown["successes"], shown["failures"])
         until(f"{job} has run", lambda job=job, began=began: counts(cluster.json(f"job show {job}")) != counts(began))
     rows = cluster.json(f"mirror status {' '.join(MIRRORS)}")
-    expect([row["state"] for row in rows] == [state] * 2, f"the mirrors are not {state}: {rows}")
+    expect([row["state"] for row in rows] == [state] * count, f"the mirrors are not {state}: {rows}")
 
 
 @contextlib.contextmanager
@@ -120,11 +130,17 @@ def reverted_server(world: World) -> None:
         east.run(f"mirror enable {resource} second --every 5m")
     sync(world, "synced")
 
-    with undone(world):
-        newer = world.random.randbytes(MIB)
-        east.write(0, newer)
-        back_up()
-        sync(world, "synced")
+    with east.mounted("staying") as point, (point / "file").open("rb") as file:
+        with undone(world):
+            newer = world.random.randbytes(MIB)
+            east.write(0, newer)
+            back_up()
+            east.run(f"image create {NAME}/later --size 1M")
+            east.run(f"fs subvolume create {NAME} later")
+            sync(world, "synced", 4)
+        until("the open file is stale", lambda: all(in_parallel("read the open file", is_stale, [file.fileno()])))
+        read = in_parallel("open the file again", Path.read_bytes, [point / "file"])
+        expect(read == [content], "the mount that has stayed up shows other bytes")
     newer += content[MIB:]
 
     for night in range(3):
@@ -138,7 +154,9 @@ def reverted_server(world: World) -> None:
     east.run(f"image rm {NAME}/restored")
     east.run(f"fs subvolume rm {NAME} restored")
 
-    sync(world, "diverged")
+    sync(world, "diverged", 4)
+    states = [row["state"] for row in cluster.json("mirror status", host)]
+    expect(states == ["diverged"] * 4, f"the second site shows {states}")
     world.health.wait_for("JOB_OVERDUE", "has returned to an earlier state")
     west.expect_content(newer, "the second site")
     for resource in MIRRORS:

@@ -15,12 +15,8 @@ use crate::{
 /// An inode number holds the id of its subvolume above this many bits, or zero for the root volume.
 const VOLUME_SHIFT: u32 = 40;
 
-pub(super) fn is_volume_root(id: InodeId) -> bool {
-    id.ino % (1 << VOLUME_SHIFT) == 1 && id.snapshot == InodeId::LIVE
-}
-
 impl Session {
-    pub(super) fn volume_of(&self, id: InodeId) -> VolumeId {
+    fn volume_of(&self, id: InodeId) -> VolumeId {
         match id.ino >> VOLUME_SHIFT {
             0 => VolumeId(self.file_system_id),
             subvolume => VolumeId(subvolume),

@@ -19,9 +19,6 @@ pub(super) fn give_sized(buffer: Buffer, capacity: usize, bytes: &[u8]) -> Resul
 fn get(mount: CephMount, target: Target, name: Text, value: Buffer, size: usize) -> Result<c_int> {
     let session = mount.session()?;
     let (id, user) = (target.inode(&session)?, session.process_user());
-    if let Some(number) = session.virtual_xattr(id, name.bytes()?, &user)? {
-        return give_sized(value, size, number.to_string().as_bytes());
-    }
     give_sized(value, size, &session.run(session.fs.get_xattr(id, name.bytes()?, &user))?)
 }
 

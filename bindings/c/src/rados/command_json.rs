@@ -63,6 +63,18 @@ impl Request {
         {
             reply.output = json!(with_nonces(dump)).to_string().into();
         }
+        // Ceph: these commands of the manager's modules succeed without a status. go-ceph takes any text for a failure.
+        if ["fs subvolume", "fs volume ", "nfs "].iter().any(|family| self.prefix.starts_with(family)) {
+            reply.status.clear();
+        }
+        if self.prefix.starts_with("fs subvolume")
+            && let Ok(Value::Object(mut info)) = serde_json::from_slice(&reply.output)
+            && let Some(Value::String(time)) = info.get_mut("created_at")
+        {
+            // Ceph: this module writes times without `T` and without a zone, and go-ceph parses no other form.
+            *time = time.trim_end_matches("+0000").replace('T', " ");
+            reply.output = Value::Object(info).to_string().into();
+        }
         let words: Vec<&str> =
             self.prefix.split_whitespace().chain(self.arguments.values().map(String::as_str)).collect();
         let (verdict, mut status) = (cli_text::verdict_errno(&words, &reply.output), reply.status);

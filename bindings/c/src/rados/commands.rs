@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::{
     cluster::{Client, Rados},
     command_json::{self, Request, Response},
+    subvolume_snapshots,
 };
 use crate::{
     connection::guarded_command,
@@ -75,6 +76,9 @@ fn run_on_monitors(
         }
         if let Some((_, kind, _)) = SCRUBS.iter().find(|(verb, ..)| request.prefix.strip_prefix("pg ") == Some(verb)) {
             return scrub(cluster, request.arguments.get("pgid").map_or("", String::as_str).parse()?, *kind).await;
+        }
+        if let Some(reply) = Box::pin(subvolume_snapshots::execute(cluster, &request)).await {
+            return Ok(request.respond(reply?));
         }
         let input = input.0.payload(input.1).map_err(|_| Error::invalid("the input is null or too large"))?;
         match guarded_command(cluster, &request.prefix, request.arguments.clone(), input).await {

@@ -32,7 +32,7 @@ struct Copier<'a> {
 }
 
 pub(super) async fn copy_tree(from: &FileSystem, to: &FileSystem) -> Result<()> {
-    let copier = &Copier { from, to, root: Credentials::root() };
+    let copier = &Copier { from, to, root: filesystem::COPIER.clone() };
     let mut steps = vec![Step::Fill(from.getattr(from.root()).await?, to.root())];
     // The copies of the files that have several names.
     let mut linked: HashMap<InodeId, InodeId> = HashMap::new();

@@ -6,7 +6,7 @@ use super::{
     jobs::{Job, Step, Work},
 };
 use crate::{
-    ACCESS_ACL, Acl, CAPABILITIES_XATTR, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Ino, Inode,
+    ACCESS_ACL, Acl, CAPABILITIES_XATTR, Credentials, DEFAULT_ACL, Errno, FILE_BYTES_MAX, FileKind, Flag, Ino, Inode,
     NAME_BYTES_MAX, SET_GID, Timestamp, WRITE,
     format::Key,
     inode::STICKY,
@@ -22,6 +22,7 @@ pub(super) fn check_set_attr(
     is_open: bool,
     caller: &Credentials,
 ) -> Result<(), Errno> {
+    inode.check_flags_for(changes, caller)?;
     if changes.size.is_some() {
         match inode.kind {
             FileKind::File if is_open => {}
@@ -57,7 +58,7 @@ pub(super) fn check_set_attr(
 pub(super) fn apply_set_attr(inode: &mut Inode, changes: &SetAttr, caller: &Credentials, now: Timestamp) {
     let changes_owner = changes.uid.is_some() || changes.gid.is_some();
     if (changes_owner && !caller.is_checked) || (changes.size.is_some() && !caller.is_privileged()) {
-        inode.mode &= !inode.set_id_bits();
+        inode.mode &= !inode.set_id_bits_for(caller);
     }
     (inode.uid, inode.gid) = (changes.uid.unwrap_or(inode.uid), changes.gid.unwrap_or(inode.gid));
     if let Some(mode) = changes.mode {
@@ -130,6 +131,9 @@ pub(super) fn plan_xattr(
     flags: i32,
     caller: &Credentials,
 ) -> Result<Edit, Errno> {
+    if !Flag::is_xattr(name) {
+        stored.check_flags(Flag::ALL, caller)?;
+    }
     let mut edit = Edit::default();
     let inode = edit.inode(ino, stored);
     if name == ACCESS_ACL || name == DEFAULT_ACL {

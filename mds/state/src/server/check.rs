@@ -15,7 +15,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Credentials, Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
+    Errno, FileKind, Ino, Inode, OBJECT_BYTES, ROOT,
     change_log::SCAN_PREFIX,
     checker::{Checker, Repair, Shape},
     format::{self, Change, Key},
@@ -206,7 +206,7 @@ impl Server {
             Some(entry) => entry.ino,
             None => {
                 let new = NewInode { kind: FileKind::Directory, mode: 0o700, umask: 0, rdev: 0, target: Vec::new() };
-                self.create(job, &name, &new, &Credentials::root(), false)?
+                self.create(job, &name, &new, &crate::COPIER, false)?
             }
         };
         let (parent, stored) = (self.directory(job, directory)?, self.target(job, ino)?);

@@ -12,7 +12,7 @@ use super::{
     names::{check_removal, check_type, is_reserved, new_inode},
 };
 use crate::{
-    EXECUTE, Errno, FileKind, INO_BITS, Ino, Inode, WRITE,
+    EXECUTE, Errno, FileKind, Flag, INO_BITS, Ino, Inode, WRITE,
     deferred::{ALL_EXCLUSIVE, BATCH_ENTRIES_MAX, Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
     format::{Completed, Entry, Key, Writer},
     protocol::{Claim, Level, Name, RENAME_NO_REPLACE, Release, SLOTS},
@@ -125,6 +125,21 @@ impl Server {
             }
         }
         self.jobs.wake(ALL_EXCLUSIVE);
+    }
+
+    /// The inodes that only this client caches and that have no flag. A client before release 7 ignores flags, and would
+    /// defer a change that the MDS then refuses.
+    pub(super) fn without_flagged(&mut self, job: &Job, client: u64, wanted: &[Ino]) -> Step<Vec<Ino>> {
+        let mut inos = Vec::new();
+        for &ino in wanted {
+            let is_cached =
+                self.leases.sharers(ino, None) == [client] && self.exclusive.holder(ino).is_none_or(|it| it == client);
+            let has_flag = |inode: Inode| inode.xattrs.iter().any(|name| Flag::is_xattr(name));
+            if is_cached && !self.get::<Inode>(job, &Key::Inode(ino))?.is_some_and(has_flag) {
+                inos.push(ino);
+            }
+        }
+        Ok(inos)
     }
 
     /// Recalls nothing: a client that gets no lease sends an ordinary request, which recalls the other clients.

@@ -6,7 +6,7 @@ use super::{
     jobs::{Job, Step},
 };
 use crate::{
-    Credentials, EXECUTE, Errno, FileKind, INO_BITS, Ino, Inode, ROOT, SET_GID, SNAPSHOT_DIRECTORY_NAME,
+    Credentials, EXECUTE, Errno, FileKind, Flag, INO_BITS, Ino, Inode, ROOT, SET_GID, SNAPSHOT_DIRECTORY_NAME,
     SUBVOLUMES_NAME, Timestamp, WRITE,
     format::{Entry, Key},
     inode::STICKY,
@@ -21,6 +21,8 @@ const DEPTH_MAX: usize = 1 << 16;
 /// The check for removing `inode` from `directory`.
 pub(super) fn check_removal(directory: &Inode, inode: &Inode, caller: &Credentials) -> Result<(), Errno> {
     directory.check_access(caller, WRITE | EXECUTE)?;
+    directory.check_flags(Flag::ALL, caller)?;
+    inode.check_flags(Flag::ALL, caller)?;
     if directory.mode & STICKY != 0 { directory.check_owner(caller).or(inode.check_owner(caller)) } else { Ok(()) }
 }
 
@@ -173,6 +175,7 @@ impl Server {
     ) -> Step<()> {
         let inode = self.inode(job, ino)?;
         let directory = self.vacancy(job, name, caller)?;
+        inode.check_flags(Flag::ALL, caller)?;
         match inode.nlink {
             _ if inode.is_directory() => return Err(Errno::EPERM.into()),
             0 if !is_unnamed || self.orphans.is_purging(ino) => return Err(Errno::ENOENT.into()),

@@ -98,7 +98,8 @@ impl Server {
             Operation::AcquireRange { ino, write, lowest } => self.acquire_range(job, client, *ino, write, *lowest),
             Operation::Delegate { inos, needs_numbers } => {
                 self.await_thaw(job)?;
-                Ok(Outcome::Value(format::encode(&self.delegate(client, inos, *needs_numbers))))
+                let inos = self.without_flagged(job, client, inos)?;
+                Ok(Outcome::Value(format::encode(&self.delegate(client, &inos, *needs_numbers))))
             }
             Operation::Apply(entries) => self.apply_log(job, client, entries, request.sequence).map(done),
             &Operation::Sync { ino, flush } => self.sync(job, client, ino, flush).map(done),

@@ -66,7 +66,7 @@ pub(crate) async fn restore(
         let files = Files {
             restorer,
             mount: &mount,
-            root: Credentials::root(),
+            root: filesystem::COPIER.clone(),
             replaces: !is_empty,
             cut,
             moved: RefCell::default(),

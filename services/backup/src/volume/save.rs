@@ -87,7 +87,7 @@ async fn save_snapshot(
         snapshot,
         base: base.as_ref(),
         may_be_wrong: previous.is_some_and(|backup| backup.summary.token.is_none()),
-        root: Credentials::root(),
+        root: filesystem::COPIER.clone(),
         links: RefCell::default(),
     };
     let mut sizes = LineWriter::new(saver, SIZES);

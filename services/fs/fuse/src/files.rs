@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use filesystem::{
     Attr, Credentials, Errno, FILE_BYTES_MAX, FileKind, Handle, InodeId, Lock, LockKind, Result,
-    kernel::{KernelCache, Route},
+    kernel::{Inode, KernelCache, Route},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -18,8 +18,14 @@ use crate::{
 const OPEN_DIRECT_IO: u32 = 1;
 const OPEN_KEEP_CACHE: u32 = 1 << 1;
 
-pub(crate) fn set_id_bits(mode: u32) -> u32 {
-    libc::S_ISUID | if mode & libc::S_IXGRP == 0 { 0 } else { libc::S_ISGID }
+/// The set-id bits that a change by the sender of a request clears.
+pub(crate) fn set_id_bits(inode: &Inode, header: &Header) -> u32 {
+    let mut caller = Credentials::new(header.uid, header.gid, Vec::new());
+    // Only a rare mode depends on the supplementary groups. A caller that `/proc` does not show has none.
+    if inode.set_id_bits_for(&caller) != inode.set_id_bits() {
+        caller = Caller::find(header.thread).and_then(|found| found.credentials(header)).unwrap_or(caller);
+    }
+    inode.set_id_bits_for(&caller)
 }
 
 impl Requests {
@@ -79,7 +85,7 @@ impl Requests {
         &self,
         file: FileKey,
         call: FileCall,
-        Header { thread, uid, .. }: Header,
+        header @ Header { thread, uid, .. }: Header,
         interrupt: &CancellationToken,
     ) -> Result<Bytes> {
         let (fs, handles, id) = (&self.fs, &self.handles, file.0);
@@ -101,7 +107,7 @@ impl Requests {
                 // When a write bypasses the page cache, the kernel neither removes privileges nor syncs. With
                 // `HANDLE_KILLPRIV_V2`, it leaves the set-id bits of every write to the mount.
                 let prepare = async {
-                    if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
+                    if clears_set_id && self.clear_mode_bits(id, |inode| set_id_bits(inode, &header)).await? {
                         self.notices.drop_attributes(id).await;
                     }
                     if route == Route::Direct || self.removes_privileges() {
@@ -124,7 +130,7 @@ impl Requests {
             FileCall::Allocate { offset, length, mode } => {
                 // This request has no flag that tells whether the caller may keep the set-id bits.
                 let clears_set_id = self.removes_privileges() && uid != 0;
-                if clears_set_id && self.clear_mode_bits(id, set_id_bits).await? {
+                if clears_set_id && self.clear_mode_bits(id, |inode| set_id_bits(inode, &header)).await? {
                     self.notices.drop_attributes(id).await;
                 }
                 if self.removes_privileges() {

@@ -14,7 +14,7 @@ use filesystem::{Errno, FileKind, InodeId, Result};
 
 use crate::records::{Records, Table};
 
-const ROOT: u64 = 1;
+pub(crate) const ROOT: u64 = 1;
 /// The bits of an inode number that count within a volume.
 const NUMBER_BITS: u32 = 40;
 const NUMBER_MASK: u64 = (1 << NUMBER_BITS) - 1;

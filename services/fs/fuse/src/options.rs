@@ -60,6 +60,11 @@ impl Options {
         true
     }
 
+    /// Whether an option is a setting of the mount's process, which a remount cannot change.
+    pub fn is_fixed(option: &str) -> bool {
+        matches!(option, "intr" | "nointr" | "cache" | "nocache" | "wsync" | "nowsync" | "noallow_other")
+    }
+
     /// Whether `ro` is in effect.
     pub fn is_read_only(&self) -> bool {
         self.flags.get("ro") == Some(&true)

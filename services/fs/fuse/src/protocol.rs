@@ -152,9 +152,17 @@ pub enum Call {
     },
     ReleaseDirectory(u64),
     SyncDirectory,
-    Ioctl,
+    Ioctl(Ioctl),
     /// An unmount of the type `fuseblk` waits for the reply.
     Destroy,
+}
+
+#[derive(Debug)]
+pub struct Ioctl {
+    pub command: u32,
+    pub input: Bytes,
+    /// The size of the result.
+    pub capacity: u32,
 }
 
 /// A request on an open file.
@@ -382,7 +390,11 @@ fn parse_call(opcode: u32, body: &mut Fields, features: u64) -> Result<Call> {
             name: (opcode == 35).then_some(body.skip(4)?.name()?),
         },
         38 => Call::Destroy,
-        39 => Call::Ioctl,
+        39 => {
+            let command = body.skip(12)?.u32()?;
+            let (length, capacity) = (body.skip(8)?.u32()?, body.u32()?);
+            Call::Ioctl(Ioctl { command, input: body.bytes(length as usize)?, capacity })
+        }
         43 => {
             body.on_file(|body| Ok(FileCall::Allocate { offset: body.u64()?, length: body.u64()?, mode: body.i32()? }))?
         }

@@ -11,13 +11,14 @@ use std::{
 };
 
 use bytes::Bytes;
-use filesystem::{Attr, Credentials, Errno, FileKind, FileSystem, InodeId, Result, SetAttr};
+use filesystem::{Attr, Credentials, Errno, FileKind, FileSystem, InodeId, Result, SetAttr, kernel::Inode};
 use nix::unistd::{SysconfVar, sysconf};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
     directories::Directories,
     files::set_id_bits,
+    flags,
     handles::Handles,
     moves::Moves,
     nodes::Nodes,
@@ -106,8 +107,8 @@ impl Requests {
                 let is_empty = changes == SetAttr::default();
                 let clears_set_id = clears_set_id || (is_empty && self.is_unprivileged_owner(id, header.uid).await?);
                 if clears_set_id && changes.mode.is_none() {
-                    let mode = fs.mode(id).await?;
-                    changes.mode = Some(mode & !set_id_bits(mode)).filter(|&cleared| cleared != mode);
+                    let inode = fs.peek_for_kernel(id).await?;
+                    changes.mode = Some(inode.mode & !set_id_bits(&inode, &header)).filter(|&mode| mode != inode.mode);
                 }
                 let handle = handle.map(|file| self.handles.get((id, file))).transpose()?;
                 let truncation = changes.size.map(|_| fs.start_truncation(id));
@@ -158,6 +159,11 @@ impl Requests {
                 }
                 fs.set_xattr(id, &name, &value, flags, caller).await.map(empty)
             }
+            // The walk of a large tree takes long, so a signal ends it.
+            Call::GetXattr { capacity, name } if name.starts_with(b"ceph.") => {
+                let value = Box::pin(interrupt.run_until_cancelled(fs.get_xattr(id, &name, caller))).await;
+                replies::sized(capacity, value.ok_or(Errno::EINTR)??)
+            }
             Call::GetXattr { capacity, name } => replies::sized(capacity, fs.get_xattr(id, &name, caller).await?),
             Call::ListXattrs { capacity } => {
                 let names = fs.list_xattrs(id, caller).await?;
@@ -174,7 +180,7 @@ impl Requests {
             }
             Call::SyncDirectory => fs.sync_directory(id).await.map(empty),
             Call::Destroy => fs.sync_for_unmount().await.map(empty),
-            Call::Ioctl => Err(Errno(libc::ENOTTY)),
+            Call::Ioctl(ioctl) => Box::pin(flags::serve(fs, id, ioctl, header.uid)).await,
         }
     }
 
@@ -267,9 +273,9 @@ impl Requests {
     }
 
     /// Clears the bits that `select` picks from the mode. Returns whether any was set.
-    pub async fn clear_mode_bits(&self, id: InodeId, select: fn(u32) -> u32) -> Result<bool> {
-        let before = self.fs.mode(id).await?;
-        let mode = before & !select(before);
+    pub async fn clear_mode_bits(&self, id: InodeId, select: impl FnOnce(&Inode) -> u32) -> Result<bool> {
+        let inode = self.fs.peek_for_kernel(id).await?;
+        let (before, mode) = (inode.mode, inode.mode & !select(&inode));
         if mode != before {
             self.fs
                 .setattr(id, &SetAttr { mode: Some(mode), ..SetAttr::default() }, None, &Credentials::root())

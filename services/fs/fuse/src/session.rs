@@ -1,5 +1,7 @@
 //! The conversation with the kernel: INIT, the loop over requests, and requests whose caller receives a signal.
 
+mod mount_point;
+
 use std::{
     collections::HashMap,
     io,
@@ -17,6 +19,7 @@ use futures::{FutureExt, future::BoxFuture};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::mount_point::{MountPoint, Query};
 use crate::{
     Options,
     callers::Caller,
@@ -81,6 +84,7 @@ pub(crate) fn negotiate(device: &Device, options: &Options) -> io::Result<u64> {
 pub(crate) struct Session {
     device: Arc<Device>,
     requests: Requests,
+    mount_point: MountPoint,
     /// The unfinished requests, each with the signal of its INTERRUPT.
     waiting: Mutex<HashMap<u64, CancellationToken>>,
 }
@@ -117,7 +121,7 @@ enum OnKill {
 
 impl Session {
     pub fn new(device: Arc<Device>, requests: Requests) -> Arc<Self> {
-        Arc::new(Self { device, requests, waiting: Mutex::default() })
+        Arc::new(Self { device, requests, mount_point: MountPoint::default(), waiting: Mutex::default() })
     }
 
     fn waiting(&self) -> MutexGuard<'_, HashMap<u64, CancellationToken>> {
@@ -141,7 +145,7 @@ impl Session {
                 moves.follow(fs).await;
             }
         };
-        let ((), ()) = tokio::join!(clean, follow);
+        let ((), (), ()) = tokio::join!(clean, follow, self.mount_point.watch(fs));
     }
 
     /// Serves requests until the unmount. Blocks the thread, which must have entered a runtime.
@@ -179,7 +183,12 @@ impl Session {
         let errno = interruption_error(&call);
         let (session, interrupt) = (Arc::clone(self), CancellationToken::new());
         let signal = interrupt.clone();
-        let work = async move { session.requests.serve(header, call, &signal).await };
+        let work = async move {
+            let Self { requests, mount_point, .. } = &*session;
+            let Some(query) = Query::of(&header, &call) else { return requests.serve(header, call, &signal).await };
+            let work = Box::pin(requests.serve(header, call, &signal));
+            Box::pin(mount_point.serve(&requests.fs, (query, header.uid), work)).await
+        };
         let mut work = AssertUnwindSafe(work).catch_unwind().map(|outcome| outcome.unwrap_or(Err(Errno::EIO))).boxed();
         if let Some(outcome) = (&mut work).now_or_never() {
             return self.device.reply(header.unique, outcome);

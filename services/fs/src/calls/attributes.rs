@@ -1,7 +1,7 @@
 //! Attributes, access checks, symbolic links and extended attributes (xattrs).
 
 use mds_state::{
-    ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FileKind, NAME_BYTES_MAX, READ, WRITE,
+    ACCESS_ACL, Acl, Credentials, DEFAULT_ACL, Errno, FileKind, Flag, NAME_BYTES_MAX, READ, WRITE,
     protocol::{Operation, Outcome, SetAttr, XATTR_BYTES_MAX},
 };
 
@@ -71,6 +71,9 @@ impl FileSystem {
 
     /// Returns the value of an xattr, or fails with `ENODATA`. ACLs have the kernel's binary format.
     pub async fn get_xattr(&self, id: InodeId, name: &[u8], caller: &Credentials) -> Result<Vec<u8>> {
+        if name.starts_with(b"ceph.") {
+            return Box::pin(self.virtual_xattr(id, name, caller)).await.map(|number| number.to_string().into_bytes());
+        }
         let inode = self.peek(id).await?;
         match name {
             ACCESS_ACL => return inode.access_acl.as_ref().map(Acl::to_bytes).ok_or(Errno::ENODATA),
@@ -96,7 +99,28 @@ impl FileSystem {
     pub async fn list_xattrs(&self, id: InodeId, caller: &Credentials) -> Result<Vec<Vec<u8>>> {
         let inode = self.inode(id).await?;
         let acls = [inode.access_acl.map(|_| ACCESS_ACL.to_vec()), inode.default_acl.map(|_| DEFAULT_ACL.to_vec())];
-        Ok(inode.xattrs.into_iter().filter(|name| is_visible(name, caller)).chain(acls.into_iter().flatten()).collect())
+        let is_listed = |name: &Vec<u8>| is_visible(name, caller) && (caller.is_copier() || !Flag::is_xattr(name));
+        Ok(inode.xattrs.into_iter().filter(is_listed).chain(acls.into_iter().flatten()).collect())
+    }
+
+    /// Whether a flag of `chattr` is set.
+    pub async fn has_flag(&self, id: InodeId, flag: Flag) -> Result<bool> {
+        Ok(self.peek(id).await?.has_flag(flag))
+    }
+
+    /// Sets or clears a flag of `chattr`. Only the superuser may. Setting fails with `EOPNOTSUPP` before release 7.
+    pub async fn set_flag(&self, id: InodeId, flag: Flag, is_set: bool, caller: &Credentials) -> Result<()> {
+        if self.has_flag(id, flag).await? == is_set {
+            return Ok(());
+        }
+        if is_set && !self.writable(id)?.attachment().await?.has_release_7() {
+            return Err(Errno::EOPNOTSUPP);
+        }
+        match self.change_xattr(id, flag.xattr(), is_set.then_some(&[][..]), 0, caller).await {
+            // Another client has cleared it meanwhile.
+            Err(Errno::ENODATA) => Ok(()),
+            outcome => outcome,
+        }
     }
 
     /// Sets an xattr of at most 64 KiB. `flags` is zero, `XATTR_CREATE` or `XATTR_REPLACE`.

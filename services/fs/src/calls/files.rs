@@ -10,7 +10,7 @@ use std::{
 
 use bytes::Bytes;
 use mds_state::{
-    Credentials, Errno, FILE_BYTES_MAX, FileKind, Inode, READ, WRITE,
+    Credentials, Errno, FILE_BYTES_MAX, FileKind, Flag, Inode, READ, WRITE,
     protocol::{IO_BYTES_MAX, NewInode, Operation, SetAttr},
 };
 
@@ -38,6 +38,9 @@ const SYNCHRONOUS: i32 = 0o10000;
 const KEEP_SIZE: i32 = 0x01;
 const PUNCH_HOLE: i32 = 0x02;
 const ZERO_RANGE: i32 = 0x10;
+
+/// `fallocate` asks the monitors for the free space only if it lacks more than this, because that costs a round trip.
+const UNCHECKED_BYTES_MAX: u64 = 16 << 20;
 
 /// A hole starts at a multiple of this. Programs that copy disk images require aligned holes.
 const BLOCK_BYTES: u64 = 4096;
@@ -69,6 +72,10 @@ impl Drop for OpenFile {
 fn check_open(inode: &Inode, flags: i32, caller: &Credentials) -> Result<()> {
     let read = if flags & ACCESS_MODE == WRITE_ONLY { 0 } else { READ };
     let write = if flags & (ACCESS_MODE | TRUNCATE) == READ_ONLY { 0 } else { WRITE };
+    // Unlike Linux: `O_RDWR` is refused too, because the mount cannot refuse a shared mapping later.
+    if write != 0 && inode.kind == FileKind::File && flags & (ACCESS_MODE | TRUNCATE | APPEND) != WRITE_ONLY | APPEND {
+        inode.check_flags(&[Flag::AppendOnly], caller)?;
+    }
     match inode.kind {
         FileKind::File => inode.check_access(caller, read | write),
         FileKind::Directory => Err(Errno::EISDIR),
@@ -251,6 +258,9 @@ impl FileSystem {
         if offset.is_some_and(|offset| offset.saturating_add(data.len() as u64) > FILE_BYTES_MAX) {
             return Err(Errno::EFBIG);
         }
+        if offset.is_some() {
+            self.check_overwrite(&file).await?;
+        }
         self.clear_set_id(&file).await?;
         file.volume.write(ino, handle, offset, data).await?;
         if file.flags & SYNCHRONOUS != 0 {
@@ -263,20 +273,30 @@ impl FileSystem {
         self.file(handle).and_then(|file| if file.is_writable() { Ok(file) } else { Err(Errno::EBADF) })
     }
 
+    /// A handle with `O_APPEND` may belong to an append-only file, and `fcntl` can clear that flag.
+    pub(crate) async fn check_overwrite(&self, file: &OpenFile) -> Result<()> {
+        if file.flags & APPEND == 0 {
+            return Ok(());
+        }
+        self.peek(file.id).await?.check_flags(&[Flag::AppendOnly], &file.caller)
+    }
+
     /// A write by an ordinary user takes away the file's set-id bits.
     async fn clear_set_id(&self, file: &OpenFile) -> Result<()> {
         if file.caller.is_privileged() {
             return Ok(());
         }
         let inode = self.peek(file.id).await?;
-        if inode.set_id_bits() != 0 {
-            let changes = SetAttr { mode: Some(inode.mode & !inode.set_id_bits()), ..SetAttr::default() };
+        let cleared = inode.set_id_bits_for(&file.caller);
+        if cleared != 0 {
+            let changes = SetAttr { mode: Some(inode.mode & !cleared), ..SetAttr::default() };
             self.setattr(file.id, &changes, None, &Credentials::root()).await?;
         }
         Ok(())
     }
 
-    /// Extends the file, punches a hole or zeroes a range, by the flags of Linux. It reserves no space in the pool.
+    /// Extends the file, punches a hole or zeroes a range, by the flags of Linux. It reserves no space in the pool,
+    /// but fails with `ENOSPC` if the holes of the range exceed the pool's free space.
     pub async fn fallocate(&self, handle: Handle, mode: i32, offset: u64, length: u64) -> Result<()> {
         let file = self.writable_file(handle)?;
         let (ino, keeps_size) = (file.id.number(), mode & KEEP_SIZE != 0);
@@ -292,11 +312,26 @@ impl FileSystem {
             _ => return Err(Errno::EFBIG),
         };
         file.volume.check_handle(ino, handle)?;
+        self.peek(file.id).await?.check_flags(if is_zeroing { Flag::ALL } else { &[Flag::Immutable] }, &file.caller)?;
+        if mode & PUNCH_HOLE == 0 && length > UNCHECKED_BYTES_MAX {
+            self.check_space(&file, offset..end).await?;
+        }
         self.clear_set_id(&file).await?;
         if !keeps_size {
             file.volume.call(0, &file.caller, Operation::Extend { ino, size: end }).await?;
         }
         if is_zeroing { file.volume.punch(ino, handle, offset..end).await } else { Ok(()) }
+    }
+
+    async fn check_space(&self, file: &OpenFile, range: Range<u64>) -> Result<()> {
+        let inode = self.peek(file.id).await?;
+        let data_below = |offset: u64| inode.holes.data_bytes(offset.min(inode.data_end));
+        let missing = (range.end - range.start).saturating_sub(data_below(range.end) - data_below(range.start));
+        if missing <= UNCHECKED_BYTES_MAX {
+            return Ok(());
+        }
+        let (_, available) = file.volume.attachment().await?.space().await.map_err(|error| Errno::from(&error))?;
+        if missing > available { Err(Errno::ENOSPC) } else { Ok(()) }
     }
 
     /// Does what closing one descriptor requires: makes the written data durable, reports failed writes, and releases

@@ -139,6 +139,8 @@ impl FileSystem {
         check_name(name)?;
         self.check_mounted_writable()?;
         if parent.number() != ROOT {
+            // The error number cannot carry this advice.
+            tracing::warn!("only a volume's root directory has snapshots; make the directory a subvolume instead");
             return Err(Errno::EPERM);
         }
         let name = String::from_utf8(name.to_vec()).map_err(|_| Errno::EINVAL)?;

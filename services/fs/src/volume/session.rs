@@ -44,6 +44,9 @@ impl Volume {
                 () = self.until(is_over) => continue,
                 connected = self.connect(generation) => connected,
             };
+            if self.fail_if_reverted() {
+                return;
+            }
             match connected {
                 Ok((attachment, connection)) => {
                     if self.converse(generation, attempt, attachment.client(), connection).await {
@@ -201,6 +204,18 @@ impl Volume {
         }
     }
 
+    /// The open files may have lost synced writes, so they must not continue in a new session. Later calls by path
+    /// start another client of the volume.
+    fn fail_if_reverted(self: &Arc<Self>) -> bool {
+        let is_reverted = self.backend.reverts() != self.reverts;
+        if is_reverted && self.failure().is_none() {
+            let cause = "the cluster has returned to an earlier state; the open files are stale, so open them again";
+            tracing::error!(volume = self.id, "{cause}");
+            self.fail(Errno::ESTALE, Error::coded(ErrorCode::Blocklisted, cause));
+        }
+        is_reverted
+    }
+
     /// Makes the end of the session keep its locks for a successor.
     pub fn keep_locks(&self) {
         self.lock().session.keep_locks();
@@ -240,6 +255,7 @@ impl Volume {
         let (mut renewed, mut flushed) = (self.backend.now(), self.backend.now());
         loop {
             platform::pause(TICK).await;
+            self.fail_if_reverted();
             let (now, mut state) = (self.backend.now(), self.lock());
             if state.session.failure().is_some() {
                 return;

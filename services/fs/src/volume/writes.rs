@@ -29,8 +29,6 @@ use crate::{
 
 /// Buffered bytes of one file at which a flush starts.
 const FLUSH_BYTES: usize = 4 << 20;
-/// A write that skips this much gets a new grant, so that the MDS records the hole.
-const GAP_BYTES: u64 = 4 * OBJECT_BYTES;
 /// The pause before data of a closed file is sent again that a full pool has refused.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 
@@ -46,7 +44,9 @@ impl Grant {
 
     pub(super) fn covers(&self, inode: &Inode, range: &Range<u64>) -> bool {
         let is_overwrite = range.end <= self.data_end && !inode.holes.overlap(range);
-        let starts = self.window.start..self.window.start.max(inode.data_end) + GAP_BYTES;
+        // A write that skips a whole object gets a new grant, so that the MDS records the hole.
+        let next_object = self.window.start.max(inode.data_end).next_multiple_of(OBJECT_BYTES);
+        let starts = self.window.start..next_object + OBJECT_BYTES;
         is_within(range, &self.range())
             && (is_overwrite || (starts.contains(&range.start) && range.end <= self.window.end))
     }

@@ -1,6 +1,6 @@
 //! The rules that the library and the MDS enforce for callers whose permissions no kernel has checked.
 
-use filesystem::{Credentials, Errno, FileKind, Lock, LockKind, SetAttr, SetTime, Timestamp};
+use filesystem::{COPIER, Credentials, Errno, FileKind, Flag, Lock, LockKind, SetAttr, SetTime, Timestamp};
 
 use crate::harness::{EXCLUSIVE, Harness, READ_ONLY, READ_WRITE, ROOT, create, get, list, mkdir, put, rename, stat};
 
@@ -125,6 +125,80 @@ async fn names_links_listings_and_range_locks() {
     let second = fs.open(stat(&fs, "/locked").await.unwrap().id, READ_ONLY, ROOT).await.unwrap();
     fs.flush(second, Some(1)).await.unwrap();
     other.set_lock(theirs, lock(LockKind::Write, 0, 99), false).await.unwrap();
+    harness.assert_consistent().await;
+}
+
+#[tokio::test]
+async fn a_stranger_to_the_group_clears_the_set_group_id_bit_of_any_file() {
+    let harness = Harness::start().await;
+    let fs = harness.mount().await;
+    put(&fs, "/f", "text").await.unwrap();
+    let (file, none) = (stat(&fs, "/f").await.unwrap().id, SetAttr::default());
+    for (caller, mode) in [(Credentials::new(1, 1, vec![9]), 0o2666), (user(1), 0o666)] {
+        let marked = SetAttr { mode: Some(0o2666), gid: Some(9), ..none };
+        fs.setattr(file, &marked, None, ROOT).await.unwrap();
+        assert_eq!(fs.setattr(file, &SetAttr { size: Some(1), ..none }, None, &caller).await.unwrap().mode, mode);
+        fs.setattr(file, &marked, None, ROOT).await.unwrap();
+        let handle = fs.open(file, READ_WRITE, &caller).await.unwrap();
+        fs.write(handle, 0, b"x").await.unwrap();
+        fs.close(handle).await.unwrap();
+        assert_eq!(fs.getattr(file).await.unwrap().mode, mode);
+    }
+}
+
+#[tokio::test]
+async fn flags_bind_the_superuser_on_every_mount_but_not_a_copier() {
+    const APPEND: i32 = 0o2001;
+    let harness = Harness::start().await;
+    let (fs, other, none) = (harness.mount().await, harness.mount().await, SetAttr::default());
+    let directory = mkdir(&fs, "/d").await.unwrap();
+    put(&fs, "/d/f", "text").await.unwrap();
+    put(&fs, "/g", "").await.unwrap();
+    let file = stat(&other, "/d/f").await.unwrap().id;
+    assert_eq!(fs.set_flag(file, Flag::Immutable, true, &user(1)).await, Err(Errno::EPERM));
+    for &flag in Flag::ALL {
+        let append = if flag == Flag::AppendOnly { Ok(()) } else { Err(Errno::EPERM) };
+        fs.set_flag(file, flag, true, ROOT).await.unwrap();
+        let time = Some(SetTime::At(Timestamp::default()));
+        let mut refusals = vec![
+            other.open(file, READ_WRITE, ROOT).await.map(drop),
+            other.open(file, READ_WRITE | 0o2000, ROOT).await.map(drop),
+            other.unlink(directory, b"f", ROOT).await,
+            rename(&other, "/d/f", "/h", 0).await,
+            rename(&other, "/g", "/d/f", 0).await,
+            other.link(file, directory, b"second", ROOT).await.map(drop),
+            other.set_xattr(file, b"trusted.a", b"", 0, ROOT).await,
+        ];
+        for changes in [
+            SetAttr { size: Some(0), ..none },
+            SetAttr { mode: Some(0o600), ..none },
+            SetAttr { uid: Some(1), ..none },
+            SetAttr { mtime: time, ..none },
+        ] {
+            refusals.push(other.setattr(file, &changes, None, ROOT).await.map(drop));
+        }
+        assert_eq!(refusals, [Err(Errno::EPERM); 11], "{flag:?}");
+        let opened = other.open(file, APPEND, ROOT).await;
+        assert_eq!(opened.map(drop), append);
+        if let Ok(handle) = opened {
+            other.write(handle, 0, b"!").await.unwrap();
+            assert_eq!(other.write_at(handle, 0, b"x").await, Err(Errno::EPERM));
+            assert_eq!(other.fallocate(handle, 3, 0, 1).await, Err(Errno::EPERM));
+            other.close(handle).await.unwrap();
+        }
+        assert!(other.list_xattrs(file, ROOT).await.unwrap().is_empty());
+        assert_eq!(other.list_xattrs(file, &COPIER).await.unwrap(), [flag.xattr()]);
+        other.setattr(file, &SetAttr { uid: Some(1), ..none }, None, &COPIER).await.unwrap();
+        fs.set_flag(file, flag, false, ROOT).await.unwrap();
+
+        fs.set_flag(directory, flag, true, ROOT).await.unwrap();
+        assert_eq!(mkdir(&other, "/d/new").await.map(drop), append);
+        assert_eq!(other.unlink(directory, b"f", ROOT).await, Err(Errno::EPERM));
+        assert_eq!(rename(&other, "/d", "/e", 0).await, Err(Errno::EPERM));
+        fs.set_flag(directory, flag, false, ROOT).await.unwrap();
+    }
+    assert_eq!(get(&fs, "/d/f").await.unwrap(), b"text!");
+    other.unlink(directory, b"f", ROOT).await.unwrap();
     harness.assert_consistent().await;
 }
 

@@ -196,3 +196,29 @@ async fn deferred_files_fill_a_quota_exactly() {
     }
     assert_eq!((put(&fs, "/more", "x").await, fs.unmount().await), (Err(Errno::EDQUOT), Ok(())));
 }
+
+#[tokio::test]
+async fn the_open_files_of_a_mount_fail_when_the_cluster_returns_to_an_earlier_state() {
+    let mut harness = Harness::start().await;
+    let fs = harness.mount().await;
+    put(&fs, "/f", "old").await.unwrap();
+    let machine = harness.memory.machine_snapshot().await;
+    for verb in ["set", "unset"].into_iter().cycle().take(40) {
+        harness.command(&format!("osd {verb} noout")).await;
+    }
+    harness.command("fs subvolume create home lost").await;
+    harness.admin.set_epoch_barrier(harness.admin.refresh_map().await.unwrap().epoch()).await.unwrap();
+    let file = create(&fs, "/f", 0).await.unwrap();
+    fs.write(file, 0, b"new").await.unwrap();
+    fs.fsync(file).await.unwrap();
+
+    harness.daemons.clear();
+    harness.memory.revert(&machine).await.unwrap();
+    harness.start_mds("a");
+    assert_eq!(mkdir(&fs, "/waiting").await.map_err(|errno| [Errno::EIO, Errno::ESTALE].contains(&errno)), Err(true));
+    assert_eq!(get(&fs, "/f").await.unwrap(), b"old");
+    assert_eq!((fs.read(file, 0, 3).await, fs.write(file, 0, b"x").await), (Err(Errno::ESTALE), Err(Errno::ESTALE)));
+    assert_eq!(list(&fs, "/volumes").await.unwrap_or_default(), [""; 0]);
+    put(&fs, "/g", "later").await.unwrap();
+    assert_eq!(get(&fs, "/g").await.unwrap(), b"later");
+}

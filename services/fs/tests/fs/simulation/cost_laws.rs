@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use filesystem::{FileSystem, MountOptions, OBJECT_BYTES, Result, SetAttr, VolumeAdmin, kernel::Route};
+use filesystem::{Errno, FileSystem, MountOptions, OBJECT_BYTES, Result, SetAttr, VolumeAdmin, kernel::Route};
 use mds_state::{format::Key, protocol::Context};
 use types::Seed;
 
@@ -197,6 +197,41 @@ fn a_sparse_file_counts_and_removes_only_its_objects() {
         let state = world.lock();
         assert_eq!((state.trimmed_objects, state.objects.data_ends()), (blocks, [].into()));
         Ok(())
+    });
+}
+
+#[test]
+fn a_writer_that_extends_a_file_leaves_a_hole_for_each_skipped_object() {
+    at_both_sizes(5, async |world, writes| {
+        let fs = mount(world, 0, false).await;
+        for (name, stride) in [("/near", 8 * MIB), ("/far", 16 * MIB)] {
+            let file = create(&fs, name, 0).await?;
+            for number in 0..writes {
+                fs.write(file, number * stride, &[7; 100]).await?;
+            }
+            fs.close(file).await?;
+            assert_eq!((stat(&fs, name).await?.blocks * 512).div_ceil(OBJECT_BYTES), writes, "{name}");
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn fallocate_fails_if_the_holes_of_its_range_exceed_the_free_space() {
+    at_both_sizes(20, async |world, free_mib| {
+        let (fs, free) = (mount(world, 0, false).await, free_mib * MIB);
+        world.lock().space = (0, free);
+        let file = create(&fs, "/disk", 0).await?;
+        fs.write(file, 0, &[7; 100]).await?;
+        // Allocate, allocate beyond the size, and zero a range.
+        for mode in [0, 1, 0x10] {
+            assert_eq!(fs.fallocate(file, mode, 0, free + 101).await, Err(Errno::ENOSPC));
+        }
+        assert_eq!(stat(&fs, "/disk").await?.size, 100);
+        fs.fallocate(file, 0, 0, free + 100).await?;
+        // Punching a hole needs no space.
+        fs.fallocate(file, 3, 0, 100 * free).await?;
+        fs.close(file).await
     });
 }
 

@@ -147,9 +147,48 @@ async fn a_change_by_an_ordinary_user_removes_privileges() -> Result<()> {
         for change in 'echo x 1<>f' 'echo x >>f' ': >f' 'truncate -s 1 f' 'fallocate -l 9000 f'; do
             check 6777 65534 "$change" 777
             check 6777 0 "$change" 6777
+            check 2666 65534 "$change" 666
+            chmod 2666 f; setpriv --reuid 65534 --regid 65534 --groups 0 sh -ec "$change"
+            test "$(stat -c %a f)" = 2666
         done
         check 6777 0 'chown 7 f' 777
         check 6766 0 'chgrp 7 f' 2766
+        "#,
+    )
+    .map(drop)
+}
+
+#[tokio::test]
+async fn chattr_protects_a_file_also_in_a_restored_backup() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let _mounts = [site.mount("home", "mnt")?, site.mount("home -o nowsync", "fast")?];
+    site.shell(
+        r#"
+        test "$(id -u)" = 0 || exit 0
+        refused() { if "$@" 2>error; then exit 1; fi; grep -q "not permitted" error; }
+        for m in mnt fast; do
+            d=$m/of-$m; mkdir $d; echo kept >$d/fixed; ln $d/fixed $d/link; echo one >$d/log
+            chattr +i $d/fixed; chattr +a $d/log $d
+            lsattr $d/fixed | grep -q -- '^----i-'; lsattr -d $d | grep -q -- '^-----a-'
+            echo two >>$d/log; touch $d/new
+            refused rm -f $d/new; refused chmod 600 $d/fixed; refused truncate -s 0 $d/log
+            refused sh -c "echo lost >$d/fixed"; refused sh -c "echo lost >>$d/fixed"; refused sh -c "echo lost 1<>$d/log"
+            if chattr +C $d/new; then exit 1; fi
+            cp -a $d/fixed $m/copy; rm $m/copy
+        done
+        echo a long passphrase >passphrase; $IKA remote add copies "$PWD/copies" --passphrase-file passphrase
+        sync fast; $IKA backup create copies volume:home
+        $IKA backup restore copies volume:home --to volume:home/restored+copy
+        $IKA fs subvolume snapshot create home copy first --group_name restored
+        d=mnt$($IKA fs subvolume getpath home copy restored)/of-fast
+        test -e $d/.snap/first/log
+        test "$(cat $d/link $d/log | xargs)" = "kept one two"
+        refused rm -f $d/new; refused chmod 600 $d/link
+        chattr -ia $d $d/*; rm -r $d
         "#,
     )
     .map(drop)
@@ -284,6 +323,8 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
     site.refused("mount home mnt -o sync,nowsync", "conflict")?;
     site.ika("mount home mnt")?;
     site.shell("test $(findmnt -no FSTYPE mnt) = fuse.ika; echo kept >mnt/file")?;
+    site.shell(r#"python3 -c 'import os; assert os.getxattr("mnt", "ceph.dir.rbytes") == b"5"'"#)?;
+    site.refused("mount home . -o remount,ro", "no file system of ika is mounted there")?;
     let mut above = Process::serving(&mut site.command("mount --foreground home mnt"))?;
     site.shell("umount mnt")?;
     ensure!(above.0.wait()?.success());
@@ -308,9 +349,16 @@ async fn the_command_returns_once_mounted_and_serves_as_a_mount_helper() -> Resu
         env -u IKA_CONFIG unshare -m sh -exc '
             mount -t overlay -o "lowerdir=sbin:$(realpath /sbin)" helpers /sbin
             mount --fstab fstab --all
-            content=$(cat mnt/file) || true
+            trap "umount mnt" EXIT
+            test "$(cat mnt/file)" = kept
+            mount -o remount,ro mnt
+            test -z "$(touch mnt/file && echo written)"
+            mount -o remount,rw mnt
+            touch mnt/file
             umount mnt
-            test "$content" = kept'
+            mount --fstab fstab -o ro mnt
+            mount -o remount,rw mnt 2>&1 | grep "it was mounted read-only"
+            findmnt -no OPTIONS mnt | grep ^ro,'
         "#,
     )?;
     wait_until("the background processes have left", || Ok(site.json("fs client ls home")? == serde_json::json!([])))
