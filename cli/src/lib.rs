@@ -24,6 +24,7 @@
 mod affected;
 mod arguments;
 mod call;
+mod cluster_file;
 mod config;
 mod config_search;
 mod connection;

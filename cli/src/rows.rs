@@ -15,7 +15,7 @@ use crate::{
     Effect::{self, Changes, Reads},
     Runner,
     call::Call,
-    config, daemon, fs, monitor, placement_group as pg, protection_goal,
+    cluster_file, config, daemon, fs, monitor, placement_group as pg, protection_goal,
 };
 
 type Outcome<'a> = LocalBoxFuture<'a, Result<ExitCode>>;
@@ -89,6 +89,8 @@ const OTHERS: &[Row] = &[
     around("mon backup", |call| boxed(monitor::write_backup(call))),
     around("auth rotate", |call| boxed(monitor::auth::rotate(call))),
     around("protection set", |call| boxed(protection_goal::set(call))),
+    around("cluster export", |call| boxed(cluster_file::export(call))),
+    around("cluster apply", |call| boxed(cluster_file::apply(call))),
     around("config", |call| boxed(config::run(call))),
     around("fs volume create", |call| boxed(fs::create(call))),
     around("fs new", |call| boxed(fs::create(call))),

@@ -114,7 +114,12 @@ pub async fn join(setup: &HostSetup, mut options: JoinOptions) -> Result<()> {
         options.data = SYSTEM_DIRECTORY.into();
     }
     options.data = std::path::absolute(&options.data)?;
-    finish(hosts::join(options, &host_options(setup)?, &mut say).await?)
+    let mut more = host_options(setup)?;
+    hosts::follow_entry(&mut options, &mut more, &mut say).await?;
+    if more.roles.as_ref().is_some_and(|roles| roles.contains(&hosts::HostRole::Nfs)) {
+        nfs::find_program()?;
+    }
+    finish(hosts::join(options, &more, &mut say).await?)
 }
 
 fn finish(set_up: Option<SetUp>) -> Result<()> {

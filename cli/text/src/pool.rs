@@ -14,7 +14,13 @@ use crate::figures::{
 };
 use crate::reply::scalar;
 
-pub(super) fn df(Df { stats, pools, .. }: Df) -> String {
+/// Describes `usable` of `status` and `df`, which monitors before release 7 do not send.
+pub(super) fn usable_space(reply: &Value) -> Option<String> {
+    let (free, pool) = (reply["usable"]["avail_bytes"].as_u64()?, reply["usable"]["pool"].as_str()?);
+    Some(format!("{} free for data in pool {}", bytes(free), pool.escape_debug()))
+}
+
+pub(super) fn df(Df { stats, pools, .. }: Df, usable: Option<&str>) -> String {
     let ratio = stats.total_used_raw_ratio.get() * 100.0;
     let mut head = vec![("SIZE", Right), ("AVAIL", Right), ("USED", Right), ("%USED", Right)];
     let mut sums = vec![
@@ -52,7 +58,8 @@ pub(super) fn df(Df { stats, pools, .. }: Df) -> String {
         ("MAX AVAIL", Right),
     ];
     let pools = table(&head, pools.into_iter().map(row));
-    format!("--- RAW STORAGE ---\n{raw}\n--- POOLS ---\n{pools}")
+    let usable = usable.map(|usable| format!("--- USABLE ---\n{usable}\n\n")).unwrap_or_default();
+    format!("{usable}--- RAW STORAGE ---\n{raw}\n--- POOLS ---\n{pools}")
 }
 
 pub(super) fn detail(pools: &[PoolDetail]) -> String {

@@ -56,7 +56,8 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["osd", "new", ..] => parse::<NewOsd>(value)?.osdid.to_string(),
         ["auth", "get-key" | "print-key" | "get-or-create-key", ..] => parse::<Key>(value)?.key,
         ["status" | "-s"] => {
-            status::text(&parse(value)?, value["protection"]["survives"].as_str(), value["backup"]["summary"].as_str())
+            let (survives, backup) = (value["protection"]["survives"].as_str(), value["backup"]["summary"].as_str());
+            status::text(&parse(value)?, survives, backup, pool::usable_space(value).as_deref())
         }
         ["progress", ..] => progress::text(&parse(value)?),
         ["what-if", ..] => planning::what_if(&parse(value)?),
@@ -68,7 +69,7 @@ pub fn text(words: &[&str], status: &str, value: &Value) -> Result<String> {
         ["health"] => health::summary(&parse(value)?),
         ["why", ..] => why::text(&parse::<Vec<_>>(value)?),
         ["health", "detail" | "--detail"] => health::detail(&parse(value)?),
-        ["df", ..] => pool::df(parse(value)?),
+        ["df", ..] => pool::df(parse(value)?, pool::usable_space(value).as_deref()),
         ["osd", "tree", ..] => osd::tree(&parse(value)?),
         ["osd", "lspools"] => osd_lists::pools(value),
         ["osd", "status"] => osd_lists::status(value),

@@ -6,7 +6,7 @@ use super::progress;
 use crate::figures::{bytes, count};
 
 /// Monitors before release 5 do not say what the cluster `survives`. A cluster without a schedule has no `backup`.
-pub(super) fn text(status: &Status, survives: Option<&str>, backup: Option<&str>) -> String {
+pub(super) fn text(status: &Status, survives: Option<&str>, backup: Option<&str>, usable: Option<&str>) -> String {
     let mut text = String::new();
     let mut line = |line: String| {
         text.push_str(&line);
@@ -18,6 +18,9 @@ pub(super) fn text(status: &Status, survives: Option<&str>, backup: Option<&str>
     line(format!("    health: {}", status.health.status));
     for check in status.health.checks.values() {
         line(format!("            {}", check.summary.message));
+    }
+    if let Some(usable) = usable {
+        line(format!("    usable: {usable}"));
     }
     if let Some(survives) = survives {
         line(format!("    survives: {survives}"));
@@ -36,7 +39,7 @@ pub(super) fn text(status: &Status, survives: Option<&str>, backup: Option<&str>
     line(format!("    pools:   {} pools, {} pgs", map.num_pools, map.num_pgs));
     line(format!("    objects: {} objects, {}", count(map.num_objects), bytes(map.data_bytes)));
     line(format!(
-        "    usage:   {} used, {} / {} avail",
+        "    usage:   {} used, {} / {} avail (raw)",
         bytes(map.bytes_used),
         bytes(map.bytes_avail),
         bytes(map.bytes_total)

@@ -25,11 +25,13 @@ fn status_has_the_shape_of_cephs() {
             "read_bytes_sec": 0, "write_bytes_sec": 4194304, "read_op_per_sec": 0, "write_op_per_sec": 1,
         },
         "digest_age_ms": 1234,
+        "usable": { "avail_bytes": 3u64 << 30, "pool": "demo" },
     });
     let expected = "  cluster:
     id:     8f14e45f-ceea-467f-a0e6-d3b0b1a2c3d4
     health: HEALTH_WARN
             1 osds down
+    usable: 3 GiB free for data in pool demo
 
   services:
     mon: 3 daemons, quorum a,b (leader a), out of quorum: c
@@ -39,7 +41,7 @@ fn status_has_the_shape_of_cephs() {
   data:
     pools:   1 pools, 32 pgs
     objects: 1.5k objects, 6 GiB
-    usage:   18 GiB used, 12 GiB / 30 GiB avail
+    usage:   18 GiB used, 12 GiB / 30 GiB avail (raw)
     pgs:     12/4500 objects degraded (0.267%)
              30 active+clean
              2 active+undersized+degraded
@@ -78,7 +80,7 @@ fn the_tree_is_indented_and_buckets_weigh_what_they_hold() {
 
 #[test]
 fn tables_and_general_answers() {
-    let df = json!({
+    let mut df = json!({
         "stats": { "total_bytes": 1u64 << 30, "total_avail_bytes": 1u64 << 29, "total_used_raw_bytes": 1u64 << 29,
                    "total_used_raw_ratio": 0.5 },
         "pools": [{ "name": "demo", "id": 1, "stats": { "stored": 1 << 20, "objects": 7, "bytes_used": 3 << 20,
@@ -87,6 +89,8 @@ fn tables_and_general_answers() {
     let text = plain(&["df"], "", &df);
     assert!(text.contains("1 GiB  512 MiB  512 MiB  50.00\n"), "{text}");
     assert!(text.contains("demo   1   1 MiB        7  3 MiB   0.59    128 MiB\n"), "{text}");
+    df["usable"] = json!({ "avail_bytes": 1 << 27, "pool": "demo" });
+    assert_eq!(plain(&["df"], "", &df), format!("--- USABLE ---\n128 MiB free for data in pool demo\n\n{text}"));
 
     let dump = json!({ "pg_map": { "pg_stats": [
         { "pgid": "1.0", "state": "active+clean", "up": [0, 1, 2], "up_primary": 0, "acting": [0, 1, 2],

@@ -282,6 +282,11 @@ pub async fn remove_host(cluster: &Cluster, name: &str, say: Progress<'_>) -> Re
         Err(error) if error.kind == ErrorKind::NotFound => {}
         reply => drop(reply?),
     }
+    // Only a cluster with a cluster file has entries, and only an administrator may remove one.
+    let entry = cluster.record(client::records::HOST_ENTRY.of(name));
+    if entry.exists().await? {
+        entry.remove().await?;
+    }
     for key in HOST_KINDS.map(|kind| kind.of(name)) {
         cluster.record(key).remove().await?;
     }

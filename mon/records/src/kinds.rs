@@ -73,6 +73,8 @@ kinds! {
     NBD_KEY = "host/*/nbd-key/**", RoleKey("nbd"), AUDITED, NO_BACKUP;
     NFS_KEY = "host/*/nfs-key/**", RoleKey("nfs"), AUDITED, NO_BACKUP;
     FLOATING_ADDRESS = "hosts/floating-address", Open, AUDITED, NO_BACKUP;
+    HOST_ENTRY = "hosts/entry/*", Guarded, AUDITED, NO_BACKUP;
+    CLUSTER_FILE = "hosts/cluster-file", Guarded, AUDITED, NO_BACKUP;
     MANAGED_CLUSTER = "host-planner/cluster", Open, AUDITED, NO_BACKUP;
     HOSTS_SUMMARY = "host-planner/summary", Open, AUDITED, NO_BACKUP;
     DISRUPTION_CLAIM = "host-planner/claim/**", Open, AUDITED, NO_BACKUP;

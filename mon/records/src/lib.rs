@@ -3,6 +3,7 @@
 //! The monitors enforce the table in `kinds.rs`, and `client::Cluster::record` reads and changes the records
 //! (decision 0770).
 
+pub mod cluster_file;
 pub mod hosts;
 mod kinds;
 

@@ -7,6 +7,7 @@ mod arguments;
 mod auth;
 mod autoscale;
 mod blocklist;
+pub(crate) mod cluster_file;
 mod cluster_log;
 pub(crate) mod config;
 mod config_key;

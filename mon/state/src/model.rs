@@ -13,6 +13,7 @@ pub(crate) mod draft;
 pub(crate) mod entry;
 pub(crate) mod gateways;
 pub(crate) mod hierarchy;
+pub(crate) mod host_entries;
 pub(crate) mod location;
 pub(crate) mod mutes;
 pub(crate) mod nfs_exports;

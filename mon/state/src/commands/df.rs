@@ -1,6 +1,6 @@
 //! How full things are: the cluster, its OSDs, its pools. Figures come from beacons and from the manager's digest.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use replies::{
     Decimal,
@@ -22,6 +22,9 @@ use crate::{
         view::View,
     },
 };
+
+/// The most PGs that `status` maps in one epoch, in about 30 ms. The usable space of a larger cluster follows the weights.
+const MAPPED_PGS_MAX: u64 = 4096;
 
 /// Sums over the cluster.
 #[derive(Debug, Clone, Copy, Default)]
@@ -70,6 +73,25 @@ pub(super) fn pool_space(
     (used, view.map.available_bytes(pool, usages))
 }
 
+/// Adds `usable` to a reply: how much more data clients can store, once the OSDs have reported (decision 0830).
+///
+/// Pools share the OSDs, so the figure is that of the main pool: the one with the most GiB, or else with the most PGs.
+pub(super) fn add_usable_space(view: &View<'_>, reply: &mut Value) {
+    let (sums, usages) = (pool_sums(view), usages(view));
+    let importance = |pool: &&Arc<map::Pool>| {
+        let stored = sums.get(&pool.id).map_or(0, |(_, bytes)| *bytes);
+        (stored >> 30, pool.pg_num, pool.id)
+    };
+    let is_known = usages.values().any(|usage| usage.total_bytes > 0);
+    let Some(pool) = view.map.pools.values().max_by_key(importance).filter(|_| is_known) else { return };
+    let bytes = if view.pg_count() <= MAPPED_PGS_MAX {
+        view.map.available_bytes(pool, &usages)
+    } else {
+        map::available_bytes(view.map, pool, &usages)
+    };
+    reply["usable"] = json!({ "avail_bytes": bytes, "pool": pool.name });
+}
+
 pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let usage = Usage::of(view);
     let (sums, usages) = (pool_sums(view), usages(view));
@@ -110,6 +132,7 @@ pub(super) fn df(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer
     };
     let mut reply = json!(Df { stats, stats_by_class: BTreeMap::new(), pools, digest_age_ms: view.digest_age_ms() });
     reply["stats_by_class"] = by_class(view, &usages);
+    add_usable_space(view, &mut reply);
     for (row, pool) in items(&mut reply["pools"]).zip(map.pools.values()).filter(|_| is_detail) {
         let raw = |key: &str| row["stats"][key].as_u64().map(|bytes| pool.raw_bytes(bytes));
         let sizes = json!({ "stored_raw": raw("stored"), "avail_raw": raw("max_avail") });

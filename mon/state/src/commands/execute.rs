@@ -32,7 +32,13 @@ pub(crate) fn execute(
         shared_devices::check_changes(view, draft, &checkpoint).map(|()| answer)
     };
     let is_dry_run = arguments.is_confirmed(DRY_RUN.name);
-    if spec.dry_run == DryRun::No || (arguments.is_confirmed(CONFIRM.name) && !is_dry_run) {
+    if spec.dry_run == DryRun::Reported && is_dry_run {
+        let checkpoint = draft.checkpoint();
+        let report = change(view, draft, arguments)?;
+        draft.roll_back(checkpoint);
+        return Ok(Executed::DryRun(report));
+    }
+    if matches!(spec.dry_run, DryRun::No | DryRun::Reported) || (arguments.is_confirmed(CONFIRM.name) && !is_dry_run) {
         return change(view, draft, arguments).map(Executed::Applied);
     }
     let (checkpoint, before) = (draft.checkpoint(), draft.map().clone());

@@ -1,6 +1,7 @@
 //! File systems: creation, removal, settings and pools. Ceph's `fs volume` commands act on a whole file system.
 
 pub(super) mod access;
+pub(super) mod groups;
 pub(super) mod nfs;
 pub(super) mod status;
 pub(super) mod subvolumes;
@@ -15,19 +16,12 @@ use map::{
 use replies::fs::FileSystem;
 use serde_json::{Value, json};
 use types::{Epoch, Error, PoolId, Release, Result};
-use wire::{CommandAnswer, CommandId, CommandRequest};
+use wire::{CommandId, CommandRequest};
 
-use super::{
-    Arguments,
-    output::{answer_json, answer_status},
-    parse, pool,
-};
-use crate::{
-    model::draft::Draft,
-    planning::{
-        mds::{self, DAEMONS_MAX},
-        view::{View, pool_by_name, pool_name},
-    },
+use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status, parse, pool};
+use crate::planning::{
+    mds::{self, DAEMONS_MAX},
+    view::{pool_by_name, pool_name},
 };
 
 /// The application tag of a file system's pools. OSD capabilities select the data pools by it.
@@ -236,6 +230,7 @@ pub(super) fn volume_rm(view: &View<'_>, draft: &mut Draft, arguments: &Argument
     fs_map.volumes.retain(|_, volume| volume.file_system != name);
     mds::store(fs_map, draft)?;
     access::revoke_from_all(view, draft, name, None)?;
+    groups::remove_all(view, draft, &entry);
     for pool in &pools {
         let line = format!("osd pool rm --pool={0} --pool2={0} --yes-i-really-really-mean-it", pool.name);
         pool::rm(view, draft, &arguments_of(line)?)?;

@@ -188,7 +188,7 @@ pub(super) fn rename(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     store(draft, format!("pool '{from}' renamed to '{to}'"), pool)
 }
 
-fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
+pub(super) fn setting(map: &ClusterMap, pool: &Pool, name: &str) -> Option<Value> {
     Some(match name {
         "size" => json!(pool.size),
         "min_size" => json!(pool.write_min_size()),

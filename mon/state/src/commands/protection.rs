@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use map::{ClusterMap, PublishedMap};
 use protection::{
     Copies, Goal, Growth, Level, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
 };
@@ -146,10 +147,9 @@ pub(crate) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> 
     answer_value(&hardware(view)?.topology)
 }
 
-/// What the cluster will survive once all PGs are where the draft's map puts them, and the S3 data has moved. The second
+/// What the cluster will survive once all PGs are where a map puts them, and the S3 data has moved. The second
 /// result counts every pool that blocks writes, as `ok-to-stop` does.
-fn outlook(draft: &Draft, topology: &Topology) -> Result<[Survival; 2]> {
-    let map = preview(draft.map())?;
+pub(super) fn outlook(map: &PublishedMap, topology: &Topology) -> [Survival; 2] {
     let mut placer = map.placer();
     let (mut for_clients, mut strict) = (Vec::new(), Vec::new());
     let levels = topology.levels();
@@ -158,10 +158,10 @@ fn outlook(draft: &Draft, topology: &Topology) -> Result<[Survival; 2]> {
         for planned in pool.pgs().map(|pg| Copies::complete(pool, placer.place(pg).up_osds())) {
             tally.add(&planned, &planned, topology, &levels);
         }
-        for_clients.push(conclude(&map, pool, &tally, &levels));
+        for_clients.push(conclude(map, pool, &tally, &levels));
         strict.push(tally.finish(pool, &levels));
     }
-    Ok([for_clients, strict].map(|pools| assess(Some(pools.iter().collect()), topology)))
+    [for_clients, strict].map(|pools| assess(Some(pools.iter().collect()), topology))
 }
 
 fn describe_maintenance(survival: &Survival) -> String {
@@ -172,6 +172,23 @@ fn describe_maintenance(survival: &Survival) -> String {
     }
 }
 
+/// `None` for the automatic goal.
+pub(super) fn parse_goal(map: &ClusterMap, name: &str) -> Result<Option<Goal>> {
+    let level = match name {
+        "auto" => return Ok(None),
+        "none" => return Ok(Some(Goal::None)),
+        _ => Level::by_name(name)
+            .ok_or_else(|| Error::invalid(format!("invalid goal `{name}`: expected one of {}", GOALS.join(", "))))?,
+    };
+    if !map.daemons_support(level.release()) {
+        return Err(Error::invalid(format!(
+            "the goal `{level}` needs require_osd_release {}; finish the upgrade first",
+            level.release()
+        )));
+    }
+    Ok(Some(level.into()))
+}
+
 pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     if !draft.map().daemons_support(Release::FIFTH) {
         return Err(Error::invalid(
@@ -179,27 +196,13 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         ));
     }
     let hardware = hardware(view)?;
-    let stated = match arguments.text("goal") {
-        "auto" => None,
-        "none" => Some(Goal::None),
-        name => {
-            let level = Level::by_name(name)
-                .ok_or_else(|| Error::internal(format!("the goal `{name}` is declared but not handled")))?;
-            if !draft.map().daemons_support(level.release()) {
-                return Err(Error::invalid(format!(
-                    "the goal `{level}` needs require_osd_release {}; finish the upgrade first",
-                    level.release()
-                )));
-            }
-            Some(level.into())
-        }
-    };
+    let stated = parse_goal(draft.map(), arguments.text("goal"))?;
     let request = Request::Goal { stated, is_erasure: arguments.is_confirmed("erasure") };
     let mut lines = planner::plan(view, draft, request)?.lines;
     // Mapping all PGs takes as long as a dry run, which refuses larger clusters.
     if view.pg_count() <= movement::GROUPS_MAX {
         let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
-        let [survival, strict] = outlook(draft, topology)?;
+        let [survival, strict] = outlook(&*preview(draft.map())?, topology);
         let daemons = if hardware.expected.is_some() { " and the new hosts' daemons running" } else { "" };
         lines.push(format!("with all data in place{daemons}, it survives {}", describe(&survival, topology)));
         lines.push(describe_maintenance(&strict));

@@ -54,6 +54,7 @@ pub(super) fn status(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let (ranks, has_volumes) = (status.fsmap.by_rank.len(), status.fsmap.num_volumes.is_some());
     let mut reply = json!(Reply { status, protection: super::protection::summary(view).ok() });
     reply["mgrmap"]["services"] = mon::service_urls(view);
+    df::add_usable_space(view, &mut reply);
     if has_volumes {
         add_keys(&mut reply["fsmap"], json!({ "up": ranks, "in": ranks }));
     }

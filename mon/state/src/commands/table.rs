@@ -108,6 +108,8 @@ pub(crate) enum DryRun {
     Placement,
     /// Like `Placement`, and the report of a dry run ends with the command's own message.
     Explained,
+    /// Like `Placement`, but the command itself checks both flags, and its reply is the report.
+    Reported,
 }
 
 /// The function that executes a command.
@@ -245,11 +247,16 @@ impl CommandSpec {
         Self { dry_run: DryRun::Explained, ..self }
     }
 
+    /// Makes a [`placement`] command [`DryRun::Reported`].
+    pub const fn reported(self) -> Self {
+        Self { dry_run: DryRun::Reported, ..self }
+    }
+
     /// The declared arguments, and the flags that [`DryRun::Placement`] adds.
     pub fn all_arguments(&self) -> impl Iterator<Item = &'static ArgumentSpec> + use<> {
         let flags: &[ArgumentSpec] = match self.dry_run {
             DryRun::No => &[],
-            DryRun::Placement | DryRun::Explained => &[CONFIRM, DRY_RUN],
+            DryRun::Placement | DryRun::Explained | DryRun::Reported => &[CONFIRM, DRY_RUN],
         };
         self.arguments.iter().chain(flags)
     }

@@ -307,6 +307,9 @@ impl<'a> Round<'a> {
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {
             self.memory.health_next = Some(changes::next_look(now));
+            self.run_service("cluster file", |memory, draft| {
+                commands::cluster_file::plan_awaited(&View { now, asker, state, map, memory, settings }, draft)
+            });
             self.run_service("CRUSH tries", |_, draft| choose_tries::plan(draft));
             self.run_service("health", |memory, draft| {
                 changes::plan_health(&View { now, asker, state, map, memory, settings }, draft)

@@ -33,7 +33,7 @@ pub(crate) fn path(crush: &CrushMap, bucket: i32) -> Vec<i32> {
 }
 
 /// The pairs of type and name, from the top down.
-fn parse<'t>(crush: &CrushMap, text: &'t str) -> Result<Vec<(&'t str, &'t str)>> {
+pub(crate) fn parse<'t>(crush: &CrushMap, text: &'t str) -> Result<Vec<(&'t str, &'t str)>> {
     let host = hierarchy::type_by_name(crush, "host")?;
     let invalid = |expected: &str| Error::invalid(format!("invalid location `{text}`: expected {expected}"));
     let mut pairs = Vec::new();
@@ -89,7 +89,7 @@ fn missing(crush: &CrushMap, kind: &str, name: &str) -> Error {
     ))
 }
 
-fn attach(crush: &mut CrushMap, bucket: i32, parent: i32) -> Result<()> {
+pub(crate) fn attach(crush: &mut CrushMap, bucket: i32, parent: i32) -> Result<()> {
     let (kind, name) = (type_name(crush, parent).to_owned(), crush.name(parent).unwrap_or_default().to_owned());
     crush.move_bucket(bucket, &[(&kind, &name)]).map_err(from_crush)
 }

@@ -74,6 +74,8 @@ pub(crate) mod reserved {
     pub(crate) const NFS_EXPORT_PREFIX: &str = "monitors/nfs/export/";
     /// The id of the newest NFS export.
     pub(crate) const NFS_LAST_ID_KEY: &str = "monitors/nfs/last-id";
+    /// Subvolume groups; the id of the file system, a slash and the group's name follow.
+    pub(crate) const SUBVOLUME_GROUP_PREFIX: &str = "monitors/subvolume-group/";
 
     /// Keys and capabilities; the entity's name follows.
     pub(crate) const ENTITY_PREFIX: &str = "auth/entity/";

@@ -16,7 +16,7 @@ use super::{
     planner::weights,
     separation,
 };
-use crate::model::{draft::Draft, entry::LogLevel, hierarchy, settings::Settings, state::State};
+use crate::model::{draft::Draft, entry::LogLevel, hierarchy, host_entries, settings::Settings, state::State};
 
 /// What became of an introduction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,7 +81,7 @@ pub(crate) fn plan_boot(
     if !is_slow && !lacks_room {
         plan_weight(draft, boot, known.as_ref())?;
     }
-    plan_location(draft, boot)?;
+    plan_location(state, draft, boot)?;
     draft.log(LogLevel::Info, format!("osd.{} [{}] on {} boot", boot.osd, boot.address, boot.host));
     memory.osds.insert(boot.osd, Heard { at: now, nonce: boot.nonce, said: None });
     memory.flapping.note_boot(now, boot.osd, known.as_ref().is_some_and(map::OsdState::is_in));
@@ -163,13 +163,19 @@ fn plan_weight(draft: &mut Draft, boot: &OsdBoot, known: Option<&map::OsdState>)
     draft.change(Change::OsdWeight { osd: boot.osd, weight, weight_before_out: None })
 }
 
-/// A place in the tree under its host, for an OSD that has none.
-fn plan_location(draft: &mut Draft, boot: &OsdBoot) -> Result<()> {
+/// A place in the tree under its host, for an OSD that has none. The host's entry may give it a device class.
+fn plan_location(state: &State, draft: &mut Draft, boot: &OsdBoot) -> Result<()> {
     if hierarchy::contains_osd(&draft.map().crush, boot.osd) {
         return Ok(());
     }
     let weight = hierarchy::weight_of_bytes(boot.total_bytes);
     let root = crate::model::location::default_root(draft.map());
-    let crush = hierarchy::with_osd(&draft.map().crush, boot.osd, weight, &boot.host, root)?;
+    let mut crush = hierarchy::with_osd(&draft.map().crush, boot.osd, weight, &boot.host, root)?;
+    let device = hierarchy::device_of(boot.osd);
+    if let Some(class) = host_entries::get(state, draft, &boot.host)?.and_then(|entry| entry.device_class)
+        && crush.class_of(device).is_none()
+    {
+        crush.set_device_class(device, Some(&class)).map_err(hierarchy::from_crush)?;
+    }
     draft.change(Change::Crush(Arc::new(crush)))
 }

@@ -204,7 +204,7 @@ pub(crate) fn proposals(view: &View<'_>) -> BTreeSet<PoolId> {
 }
 
 /// Whether current statistics show all PGs active, and no replica missing.
-pub(super) fn is_whole(view: &View<'_>) -> bool {
+pub(crate) fn is_whole(view: &View<'_>) -> bool {
     view.fresh_digest().is_some_and(|digest| {
         digest.degraded_copies == 0 && digest.pg_states.iter().all(|(state, _)| state.contains(PgStateFlags::ACTIVE))
     })

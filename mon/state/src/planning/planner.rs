@@ -32,7 +32,7 @@ use crate::model::{
 
 pub(crate) use self::reduction::is_default_size_reduced;
 pub(crate) use erasure::moving_pools;
-pub(crate) use layout::{advise_location, place_new_pool};
+pub(crate) use layout::{advise_location, has_layout, obstacle_to_layout, place_new_pool};
 
 /// The pause between two plans is a second, and this much for each PG that a plan may have to map.
 const PAUSE_PER_PG: Duration = Duration::from_millis(2);

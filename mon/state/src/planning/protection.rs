@@ -52,7 +52,16 @@ pub(crate) struct Record {
 
 impl Record {
     pub fn of(state: &State) -> Result<Self> {
-        let stored = state.keys().get(PROTECTION_KEY).map(|stored| serde_json::from_slice(stored)).transpose();
+        Self::decode(state.keys().get(PROTECTION_KEY))
+    }
+
+    /// The goal with the draft's changes.
+    pub fn planned(state: &State, draft: &Draft) -> Result<Self> {
+        Self::decode(draft.key(state, PROTECTION_KEY))
+    }
+
+    fn decode(stored: Option<&bytes::Bytes>) -> Result<Self> {
+        let stored = stored.map(|stored| serde_json::from_slice(stored)).transpose();
         let stored = stored.map_err(|error| Error::damaged(format!("cannot read the protection goal: {error}")))?;
         Ok(stored.unwrap_or_default())
     }

@@ -1,5 +1,6 @@
 //! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
 
+mod cluster_file;
 mod planner;
 mod racks;
 mod updates;

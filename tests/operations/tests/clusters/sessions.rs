@@ -215,6 +215,9 @@ fn help_and_suggestions_need_no_cluster() -> Result<()> {
     for (line, code, expected) in [
         ("--version", 0, &*format!(" (release {}, commit ", types::Release::CURRENT)),
         ("--help", 0, "\nStore data:\n  s3 "),
+        ("help all", 0, "\nManage pools and daemons:\n  osd "),
+        ("server --help", 0, "Examples:\n  ika server /srv/ika"),
+        ("image create --help", 0, "Examples:\n  ika image create disk1"),
         ("osd pool create --help", 0, "Usage: ika osd pool create"),
         ("stauts", 2, "did you mean `status`?"),
         ("osd pol craete demo", 2, "did you mean `osd pool create`?"),

@@ -16,6 +16,7 @@ use tempfile::TempDir;
 use tests_daemons::{Hosts, PATIENCE, Processes, eventually, program, temporary_folder, test_in_own_network};
 
 mod failures;
+mod machine_room;
 mod networks;
 mod racks;
 mod rooms;
@@ -41,9 +42,14 @@ impl Fleet {
 
     /// Four hosts that have only the program.
     fn empty() -> Result<Self> {
+        Self::with_hosts(4)
+    }
+
+    fn with_hosts(count: u8) -> Result<Self> {
         let directory = temporary_folder()?;
-        let processes = (0..4).map(|host| Processes { folder: directory.path().join(format!("h{host}")) }).collect();
-        let fleet = Self { processes, hosts: Hosts::start(4)?, directory, token: String::new() };
+        let processes =
+            (0..count).map(|host| Processes { folder: directory.path().join(format!("h{host}")) }).collect();
+        let fleet = Self { processes, hosts: Hosts::start(count)?, directory, token: String::new() };
         fleet.install().map(|()| fleet)
     }
 

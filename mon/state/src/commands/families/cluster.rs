@@ -2,10 +2,10 @@
 
 use crate::{
     commands::{
-        cluster_log, df, general, health_mute, progress, protection, releases, status,
+        cluster_file, cluster_log, df, general, health_mute, progress, protection, releases, status,
         table::{
             ArgumentKind::{Choice, Confirm, Integer, Osds, Phrase},
-            CommandSpec, TEXT, change, may, need, placement, query, read, write,
+            CommandSpec, TEXT, change, may, need, placement, query, read, write, write_secrets,
         },
         time, why,
     },
@@ -94,6 +94,23 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         "Show the disk, host and location of each OSD, monitor and gateway",
         protection::topology,
     ),
+    query(
+        "cluster export",
+        &[],
+        read("osd"),
+        "Write a cluster file with the hosts, their locations, the protection goal and the pools",
+        cluster_file::export,
+    ),
+    placement(
+        "cluster apply",
+        &[need("file", TEXT)],
+        // An entry decides whether its host receives the cluster key.
+        write_secrets("osd"),
+        "Make the cluster match a cluster file, without removing a host or a pool; --dry-run shows the differences and \
+         their effect",
+        cluster_file::apply,
+    )
+    .reported(),
     query("version", &[], read("mon"), "Show the version of the leading monitor", releases::version),
     query("time-sync-status", &[], read("mon"), "Show the clock skew of each monitor", time::sync_status),
     query("fsid", &[], read("fsid"), "Show the cluster ID", general::fsid),

@@ -1,7 +1,7 @@
 //! Commands about file systems, subvolumes, metadata servers and NFS exports.
 
 use crate::commands::{
-    fs::{self, access, nfs, status, subvolumes},
+    fs::{self, access, groups, nfs, status, subvolumes},
     table::{
         ArgumentKind::{self, Choice, Confirm, Entity, Integer, Pool, Words},
         ArgumentSpec, CONFIRM, CommandSpec, FORCE, TEXT, change, may, need, query, read, write, write_secrets,
@@ -11,8 +11,8 @@ use crate::commands::{
 const VOLUME: ArgumentSpec = need("vol_name", TEXT);
 const SUBVOLUME: ArgumentSpec = need("sub_name", TEXT);
 const FILE_SYSTEM: ArgumentSpec = need("fs_name", TEXT);
-/// Ceph's subvolume groups do not exist, but scripts pass the default group.
-const GROUP: ArgumentSpec = may("group_name", Choice(&["_nogroup"]));
+const GROUP: ArgumentSpec = may("group_name", TEXT);
+const OWN_GROUP: ArgumentSpec = need("group_name", TEXT);
 const NFS_CLUSTER: ArgumentSpec = need("cluster_id", TEXT);
 const PSEUDO_PATH: ArgumentSpec = need("pseudo_path", TEXT);
 const ID: ArgumentKind = Integer { min: 0, max: u32::MAX as u64 - 1 };
@@ -88,7 +88,13 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         subvolumes::create,
     )
     .creates(),
-    query("fs subvolume ls", &[VOLUME, GROUP], read("fs"), "List the subvolumes of a file system", subvolumes::ls),
+    query(
+        "fs subvolume ls",
+        &[VOLUME, GROUP],
+        read("fs"),
+        "List the subvolumes of a group, or those without a group",
+        subvolumes::ls,
+    ),
     change(
         "fs subvolume rm",
         &[VOLUME, SUBVOLUME, GROUP, FORCE, CONFIRM],
@@ -137,6 +143,37 @@ pub(super) const COMMANDS: &[CommandSpec] = &[
         write_secrets("auth"),
         "Revoke a client's access to a subvolume",
         access::subvolume_deauthorize,
+    ),
+    change(
+        "fs subvolumegroup create",
+        &[
+            VOLUME,
+            OWN_GROUP,
+            may("size", TEXT),
+            may("pool_layout", Pool),
+            may("uid", ID),
+            may("gid", ID),
+            may("mode", TEXT),
+        ],
+        write("fs"),
+        "Create a subvolume group, with the data pool and the owner for its new subvolumes",
+        groups::create,
+    )
+    .creates(),
+    query("fs subvolumegroup ls", &[VOLUME], read("fs"), "List the subvolume groups", groups::ls),
+    query(
+        "fs subvolumegroup info",
+        &[VOLUME, OWN_GROUP],
+        read("fs"),
+        "Show the usage and defaults of a subvolume group",
+        groups::info,
+    ),
+    change(
+        "fs subvolumegroup rm",
+        &[VOLUME, OWN_GROUP, FORCE],
+        write("fs"),
+        "Remove an empty subvolume group; with --force, a missing group is not an error",
+        groups::rm,
     ),
     query("fs dump", &[], read("mds"), "Show all file systems and metadata servers", status::dump),
     query("mds stat", &[], read("mds"), "Show the active and standby metadata servers", status::mds_stat),

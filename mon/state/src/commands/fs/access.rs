@@ -3,17 +3,11 @@
 use auth::{Capabilities, KeyringEntry, MdsCapabilities, OsdCapabilities, Service, VolumeAccess};
 use map::fs::{FsMap, Volume};
 use types::{EntityName, Error, Result};
-use wire::CommandAnswer;
 
 use super::APPLICATION;
-use crate::{
-    commands::{
-        Arguments,
-        auth::{check_is_client, describe, planned, put},
-        output::{answer_json, answer_status},
-    },
-    model::draft::Draft,
-    planning::view::View,
+use crate::commands::{
+    Arguments, CommandAnswer, Draft, View, answer_json, answer_status,
+    auth::{check_is_client, describe, planned, put},
 };
 
 /// The part of an OSD grant that selects the volume's data. The root volume stands for the whole file system.
@@ -118,7 +112,7 @@ fn entity_of(arguments: &Arguments) -> Result<EntityName> {
 
 pub(crate) fn subvolume_authorize(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let fs_map = FsMap::of(draft.map())?;
-    let volume = fs_map.subvolume(arguments.text("vol_name"), arguments.text("sub_name"))?;
+    let volume = fs_map.subvolume(arguments.text("vol_name"), &super::groups::full_name(arguments))?;
     let access = arguments.text_if("access_level").unwrap_or("rw").parse()?;
     let entry = grant(view, draft, &entity_of(arguments)?, &[(volume, access)])?;
     Ok(answer_json(&*entry.key.to_base64()))
@@ -130,7 +124,7 @@ pub(crate) fn subvolume_deauthorize(
     arguments: &Arguments,
 ) -> Result<CommandAnswer> {
     let (fs_map, name) = (FsMap::of(draft.map())?, entity_of(arguments)?);
-    let volume = fs_map.subvolume(arguments.text("vol_name"), arguments.text("sub_name"))?;
+    let volume = fs_map.subvolume(arguments.text("vol_name"), &super::groups::full_name(arguments))?;
     let mut entry =
         planned(view, draft, &name)?.ok_or_else(|| Error::not_found(format!("entity {name} does not exist")))?;
     edit(&mut entry.capabilities, &volume.file_system, Some(volume), None)?;

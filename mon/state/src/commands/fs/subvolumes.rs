@@ -1,21 +1,17 @@
 //! Subvolumes: volumes with their own quota, snapshots, RADOS namespace and owner.
 
-use map::fs::{FsMap, Volume, VolumeId};
+use map::fs::{DEFAULT_GROUP, FileSystemEntry, FsMap, NAME_BYTES_MAX, Volume, VolumeId, group_of};
 use serde_json::{Value, json};
-use types::{Error, ErrorCode, ErrorKind, Release, Result, parse_size};
-use wire::{CommandAnswer, VolumeReport, VolumeState};
+use types::{Error, ErrorCode, ErrorKind, PoolId, Release, Result, parse_size};
+use wire::{VolumeReport, VolumeState};
 
-use super::{access, add_volume, check_name};
+use super::{access, add_volume, check_name, groups};
 use crate::{
-    commands::{
-        Arguments,
-        output::{answer_json, answer_status},
-    },
-    model::draft::Draft,
+    commands::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status},
     planning::{
         fs_overview::Overview,
         mds,
-        view::{View, pool_by_name, pool_name},
+        view::{pool_by_name, pool_name},
     },
 };
 
@@ -38,7 +34,44 @@ pub(super) fn set_deferral(fs_map: &FsMap, draft: &mut Draft, volume: VolumeId, 
 }
 
 fn named<'m>(fs_map: &'m FsMap, arguments: &Arguments) -> Result<&'m Volume> {
-    fs_map.subvolume(arguments.text("vol_name"), arguments.text("sub_name"))
+    fs_map.subvolume(arguments.text("vol_name"), &groups::full_name(arguments))
+}
+
+/// The subvolumes of the group that the arguments name.
+pub(super) fn of_group<'m>(fs_map: &'m FsMap, arguments: &'m Arguments) -> impl Iterator<Item = &'m Volume> {
+    let is_member = |name: &String| group_of(name).0 == groups::named(arguments);
+    let volumes = fs_map.volumes_of(arguments.text("vol_name"));
+    volumes.filter(move |volume| !volume.is_removed && volume.subvolume.as_ref().is_some_and(is_member))
+}
+
+/// The data pool that the argument `pool_layout` names.
+pub(super) fn named_pool(draft: &Draft, entry: &FileSystemEntry, arguments: &Arguments) -> Result<Option<PoolId>> {
+    let Some(pool) = arguments.text_if("pool_layout") else { return Ok(None) };
+    let (id, file_system) = (pool_by_name(draft.map(), pool)?.id, &entry.name);
+    if !entry.data_pools.contains(&id) {
+        return Err(Error::invalid(format!(
+            "pool '{pool}' is not a data pool of '{file_system}'; run `ika fs add_data_pool {file_system} {pool}`"
+        )));
+    }
+    Ok(Some(id))
+}
+
+fn check_full_name(draft: &Draft, full_name: &str) -> Result<()> {
+    let (group, name) = group_of(full_name);
+    check_name("subvolume", name)?;
+    let Some(group) = group else { return Ok(()) };
+    groups::check_gate(draft)?;
+    check_name("subvolume group", group)?;
+    if group.is_empty() || name.is_empty() || group == DEFAULT_GROUP || full_name.len() > NAME_BYTES_MAX {
+        return Err(Error::invalid(format!(
+            "invalid subvolume name `{full_name}`: expected NAME or GROUP+NAME, with up to {NAME_BYTES_MAX} characters"
+        )));
+    }
+    Ok(())
+}
+
+pub(super) fn used_bytes(view: &View<'_>, fs_map: &FsMap, volume: &Volume) -> Option<u64> {
+    active_report(view, fs_map, volume).map(|report| report.used_bytes)
 }
 
 /// The owner's report, if the statistics in it are complete.
@@ -55,33 +88,27 @@ fn percent(volume: &Volume, used_bytes: Option<u64>) -> String {
     hundredths.map_or_else(|| "undefined".to_owned(), |share| format!("{}.{:02}", share / 100, share % 100))
 }
 
-pub(crate) fn create(_: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
-    let (file_system, name) = (arguments.text("vol_name"), arguments.text("sub_name"));
-    check_name("subvolume", name)?;
+pub(crate) fn create(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
+    let (file_system, name) = (arguments.text("vol_name"), &groups::full_name(arguments));
+    check_full_name(draft, name)?;
     let mut fs_map = FsMap::of(draft.map())?;
-    let data_pools = fs_map.file_system(file_system)?.data_pools.clone();
+    let (entry, group) =
+        (fs_map.file_system(file_system)?.clone(), groups::find(view, Some(draft), &fs_map, arguments)?);
     if fs_map.subvolume(file_system, name).is_ok() {
         return Ok(answer_status(format!("subvolume '{name}' already exists; its settings are unchanged")));
     }
     let volume = add_volume(&mut fs_map, file_system, draft.time.now_ms())?;
     volume.subvolume = Some(name.to_owned());
     volume.quota_bytes = arguments.text_if("size").map_or(Ok(0), parse_quota)?;
-    volume.uid = arguments.small_integer_if("uid").unwrap_or(0);
-    volume.gid = arguments.small_integer_if("gid").unwrap_or(0);
+    volume.uid = arguments.small_integer_if("uid").unwrap_or(group.uid);
+    volume.gid = arguments.small_integer_if("gid").unwrap_or(group.gid);
     if let Some(text) = arguments.text_if("mode") {
         volume.mode = u32::from_str_radix(text, 8)
             .ok()
             .filter(|mode| *mode <= 0o7777)
             .ok_or_else(|| Error::invalid(format!("invalid mode `{text}`: expected octal digits such as 755")))?;
     }
-    if let Some(pool) = arguments.text_if("pool_layout") {
-        volume.data_pool = pool_by_name(draft.map(), pool)?.id;
-        if !data_pools.contains(&volume.data_pool) {
-            return Err(Error::invalid(format!(
-                "pool '{pool}' is not a data pool of '{file_system}'; run `ika fs add_data_pool {file_system} {pool}`"
-            )));
-        }
-    }
+    volume.data_pool = named_pool(draft, &entry, arguments)?.unwrap_or(group.data_pool(&entry));
     let id = volume.id;
     if arguments.is_confirmed("nowsync") {
         set_deferral(&fs_map, draft, id, "true")?;
@@ -137,7 +164,7 @@ pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
 pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let mut fs_map = FsMap::of(draft.map())?;
     let volume = Volume { quota_bytes: parse_quota(arguments.text("new_size"))?, ..named(&fs_map, arguments)?.clone() };
-    let used = active_report(view, &fs_map, &volume).map(|report| report.used_bytes);
+    let used = used_bytes(view, &fs_map, &volume);
     if arguments.is_confirmed("no_shrink") && volume.quota_bytes > 0 {
         let used = used.ok_or_else(|| Error::invalid("the subvolume is not active, so its usage is unknown"))?;
         if volume.quota_bytes < used {
@@ -157,10 +184,10 @@ pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
 
 pub(crate) fn ls(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnswer> {
     let fs_map = FsMap::of(view.map.map())?;
-    let volumes = fs_map.volumes_of(&fs_map.file_system(arguments.text("vol_name"))?.name);
-    let mut names: Vec<&String> =
-        volumes.filter(|volume| !volume.is_removed).filter_map(|volume| volume.subvolume.as_ref()).collect();
-    names.sort();
+    groups::find(view, None, &fs_map, arguments)?;
+    let mut names: Vec<&str> =
+        of_group(&fs_map, arguments).filter_map(|volume| Some(group_of(volume.subvolume.as_ref()?).1)).collect();
+    names.sort_unstable();
     Ok(answer_json(&names.into_iter().map(|name| json!({ "name": name })).collect::<Value>()))
 }
 
@@ -172,7 +199,7 @@ pub(crate) fn info(view: &View<'_>, arguments: &Arguments) -> Result<CommandAnsw
     let map = view.map.map();
     let fs_map = FsMap::of(map)?;
     let volume = named(&fs_map, arguments)?;
-    let used = active_report(view, &fs_map, volume).map(|report| report.used_bytes);
+    let used = used_bytes(view, &fs_map, volume);
     Ok(answer_json(&json!({
         "type": "subvolume",
         "state": "complete",

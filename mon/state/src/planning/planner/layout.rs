@@ -114,6 +114,16 @@ impl Layout {
     }
 }
 
+/// Why the pools cannot get a layout for a level, if they cannot.
+pub(crate) fn obstacle_to_layout(view: &View<'_>, level: Level) -> Option<String> {
+    Layout::choose(view, level).err()
+}
+
+/// Whether a pool has the size and the rule of a goal above the host.
+pub(crate) fn has_layout(map: &ClusterMap, pool: &Pool) -> bool {
+    Layout::of(map, pool).is_some()
+}
+
 /// Names the command that gives a host a location.
 pub(crate) fn advise_location(map: &ClusterMap, level: Level) -> String {
     match map.daemons_support(Release::SEVENTH) {
@@ -130,7 +140,7 @@ pub(crate) fn place_new_pool(
     pool: &mut Pool,
     has_stated_size: bool,
 ) -> Result<bool> {
-    let (record, map) = (Record::of(view.state)?, draft.map());
+    let (record, map) = (Record::planned(view.state, draft)?, draft.map());
     let Goal::Above(level) = record.goal else { return Ok(false) };
     // A domain that is out for now changes nothing, and two domains may be a passing state of three.
     let present = map.pools.values().filter_map(|pool| Layout::of(map, pool)).find(|layout| layout.level == level);
@@ -171,7 +181,6 @@ pub(super) fn plan_awaited_move(view: &View<'_>, draft: &mut Draft) -> Result<()
 
 /// Gives the pools that have a layout three replicas on separate hosts again. Returns their names.
 pub(super) fn leave(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
-    let has_layout = |map: &ClusterMap, pool: &Pool| Layout::of(map, pool).is_some();
     place_all(view, draft, has_layout, |draft| provide_rule(draft, Domain::Host), FULL_SIZE)
 }
 

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use map::{ConfigTarget, Pool};
+use map::{ClusterMap, ConfigTarget, Pool};
 use protection::{FULL_SIZE, Goal, Growth, REDUCED_SIZE_KEY, SIZE_OPTION, configured_size};
 use records::{HOST_REQUEST, hosts::Request};
-use types::{Error, OsdId, Result, format_size};
+use types::{Error, OsdId, Result, StoreUsage, format_size};
 
 use super::{Projection, fits};
 use crate::{
@@ -115,11 +115,39 @@ fn raise(view: &View<'_>, draft: &mut Draft, pools: Vec<Pool>, size: u32, lacks_
         return Err(Error::invalid(availability::describe(&outages)));
     }
     let receivers = Projection::of(view, draft.map())?.receivers(&Projection::of(view, &before)?);
-    check_room(view, &receivers, record.stated && record.goal > Goal::None)?;
+    let is_requested = record.stated && record.goal > Goal::None;
+    check_room(view, &receivers, is_requested)?;
+    if !is_requested {
+        check_usable_space(view, &before, draft.map())?;
+    }
     let default = (size < FULL_SIZE).then(|| size.to_string());
     crate::planning::config::change(view, draft, None, vec![(SIZE_OPTION.to_owned(), ConfigTarget::GLOBAL, default)])?;
     lines.iter().for_each(|line| draft.log(LogLevel::Info, line));
     Ok(lines)
+}
+
+/// Refuses a replica that leaves a pool less than half of the capacity that it has with one replica on each of its
+/// largest OSDs. That is what the pool had before the smaller OSDs were added (decision 0830).
+fn check_usable_space(view: &View<'_>, before: &ClusterMap, after: &ClusterMap) -> Result<()> {
+    let mut empty = usage::usages(view);
+    empty.values_mut().for_each(|usage| *usage = StoreUsage { used_bytes: 0, ..*usage });
+    for pool in after.pools.values() {
+        let Some(former) = before.pools.get(&pool.id).filter(|former| former.size < pool.size) else { continue };
+        let osds = map::rule_weights(before, former.crush_rule).into_iter().filter(|(_, weight)| *weight > 0);
+        let mut capacities: Vec<u64> = osds.filter_map(|(osd, _)| Some(empty.get(&osd)?.total_bytes)).collect();
+        capacities.sort_by(|left, right| right.cmp(left));
+        let Some(capacity) = capacities.get(former.size as usize - 1) else { continue };
+        let had = capacity / 1000 * u64::from(before.full_ratios.full_permille);
+        let remains = map::available_bytes(after, pool, &empty);
+        if remains < had / 2 {
+            let [had, remains] = [had, remains].map(format_size);
+            return Err(Error::full(format!(
+                "the usable space would fall from {had} to {remains}; add a larger disk, remove the small one with \
+                 `ika disk retire`, or accept that by setting a goal with `ika protection set`"
+            )));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn check_room(view: &View<'_>, receivers: &[(OsdId, u64)], is_requested: bool) -> Result<()> {

@@ -91,6 +91,38 @@ fn a_small_disk_gets_no_replica_that_would_stop_writes() {
 }
 
 #[test]
+fn a_replica_that_more_than_halves_the_usable_space_needs_a_goal() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.add_host("b", &[1], 49 * GIB);
+    assert_eq!(fleet.after_two_steps(), "1 1 replicated_rule");
+    fleet.assert_detail("POOL_LOW_REDUNDANCY", "the usable space would fall from 94 GiB to 46 GiB");
+    fleet.run("protection set disk");
+    assert!(fleet.after_two_steps().starts_with('2'));
+
+    for (disks, bytes, size) in [(1, 50 * GIB, '2'), (2, 30 * GIB, '3'), (2, 20 * GIB, '1')] {
+        let mut fleet = Fleet::server(&[1], &[1]);
+        fleet.add_host("b", &vec![1; disks], bytes);
+        assert!(fleet.after_two_steps().starts_with(size), "{disks} of {bytes}");
+    }
+
+    let mut fleet = Fleet::server(&[1], &[1, 1]);
+    fleet.add_host("b", &[1], 10 * GIB);
+    assert!(fleet.after_two_steps().starts_with('2'));
+}
+
+#[test]
+fn status_and_df_show_the_usable_space_of_the_pool_with_the_data() {
+    let mut fleet = Fleet::server(&[1], &[1]);
+    fleet.add_host("b", &[1], 60 * GIB);
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+    fleet.run("osd pool create empty 32");
+    let df = fleet.json("df");
+    assert_eq!(df["usable"], json!({ "avail_bytes": df["pools"][0]["stats"]["max_avail"], "pool": "p" }));
+    assert!((55 * GIB..=57 * GIB).contains(&df["usable"]["avail_bytes"].as_u64().unwrap()), "{df}");
+    assert_eq!(fleet.json("status")["usable"], df["usable"]);
+}
+
+#[test]
 fn no_replica_is_added_while_a_pg_is_unreported() {
     let mut fleet = Fleet::server(&[1], &[1]);
     fleet.lose_report();

@@ -8,7 +8,7 @@ use super::*;
 use crate::tests::host_roles::{allowed, cluster, refused, token};
 
 /// Hosts h0 and up with two OSDs each, and the pool `p` with 128 PGs.
-fn hosts(count: usize) -> Fleet {
+pub(super) fn hosts(count: usize) -> Fleet {
     let mut fleet = Fleet::new(&[1, 2, 3]);
     (0..count).for_each(|host| fleet.add_host(&format!("h{host}"), &[1, 1], 100 * GIB));
     fleet.run("osd pool create p 128 --autoscale-mode off");
@@ -39,17 +39,17 @@ fn up_sets(fleet: &Fleet, pool: &str) -> Vec<Vec<Option<OsdId>>> {
     map.pools.values().find(|own| own.name == pool).unwrap().pgs().map(|pg| map.place(pg).up).collect()
 }
 
-fn members(fleet: &Fleet, pool: &str) -> Vec<BTreeSet<OsdId>> {
+pub(super) fn members(fleet: &Fleet, pool: &str) -> Vec<BTreeSet<OsdId>> {
     up_sets(fleet, pool).into_iter().map(|up| up.into_iter().flatten().collect()).collect()
 }
 
-fn racks_of(fleet: &Fleet, osds: &BTreeSet<OsdId>) -> usize {
+pub(super) fn racks_of(fleet: &Fleet, osds: &BTreeSet<OsdId>) -> usize {
     let rack = |osd: &OsdId| fleet.rig.map().crush.location_of(osd.0.cast_signed()).swap_remove(1);
     osds.iter().map(rack).collect::<BTreeSet<_>>().len()
 }
 
 #[track_caller]
-fn assert_one_replica_in_each_rack(fleet: &Fleet, pool: &str) {
+pub(super) fn assert_one_replica_in_each_rack(fleet: &Fleet, pool: &str) {
     members(fleet, pool).iter().for_each(|osds| assert_eq!((osds.len(), racks_of(fleet, osds)), (3, 3), "{osds:?}"));
 }
 
