@@ -3,6 +3,7 @@
 pub(crate) mod addresses;
 pub(crate) mod default_roles;
 pub(crate) mod disks;
+pub(crate) mod entry;
 pub(crate) mod operations;
 pub(crate) mod options;
 mod role_changes;

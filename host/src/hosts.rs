@@ -35,11 +35,12 @@ pub use crate::{
     commands::{
         addresses::set_address,
         default_roles::{add_default_role, has_default_roles},
+        entry::follow_entry,
         operations::{
             drain_and_remove_host, drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host,
         },
         options::{daemon_options, restart_daemons, set_daemon_options},
-        server::{Server, ServerAddresses, ServerOptions},
+        server::{Server, ServerAddresses, ServerOptions, install_server, uninstall_server},
         setup::{HostOptions, SetUp, Supervisor, init, is_managed, is_managed_join, join},
         upgrade::{
             UpgradeStatus, resume_directory_upgrade, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status,

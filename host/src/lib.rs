@@ -35,7 +35,10 @@ mod released;
 mod startup;
 mod system;
 
-pub use agent::{backups::preserve_monitor_backup, inventory::read_smart_data};
+pub use agent::{
+    backups::preserve_monitor_backup,
+    inventory::{read_smart_data, read_smart_data_and_obstacles},
+};
 pub use commands::{
     disks::{DiskOptions, DiskOutcome, DiskPlan, DiskRow, DiskState, Replacement, list_disks},
     started::{Started, up},

@@ -54,7 +54,9 @@ fn replacement(arguments: &Replace) -> Result<Replacement> {
 
 async fn list(data: &Path, console: Console) -> Result<()> {
     let rows = local::list_disks(data, &own_program()?).await?;
-    let smart = local::read_smart_data(data).await?;
+    let readings = local::read_smart_data_and_obstacles(data).await?;
+    let smart = |row: &DiskRow| readings.get(&row.osd).and_then(|reading| reading.verdict.as_ref());
+    let obstacle = |row: &DiskRow| readings.get(&row.osd).and_then(|reading| reading.obstacle.as_ref());
     let line = |row: &DiskRow| {
         let state = match row.state {
             DiskState::Running if row.cause.is_some() => "down",
@@ -63,14 +65,18 @@ async fn list(data: &Path, console: Console) -> Result<()> {
             DiskState::Missing => "missing",
         };
         let notes = row.replaces.map(|old| format!("replacing osd.{old}")).into_iter().chain(row.cause.clone());
-        let notes = notes.chain(smart.get(&row.osd).map(|smart| format!("SMART {smart}")));
+        let notes = notes.chain(smart(row).map(|smart| format!("SMART {smart}")));
+        let notes = notes.chain(obstacle(row).map(|obstacle| format!("no SMART data: {obstacle}")));
         let notes: String = notes.map(|note| format!(" ({note})")).collect();
         format!("{:<8} {state:<8} {}{notes}\n", format!("osd.{}", row.osd), row.device.display())
     };
     let mut value = serde_json::to_value(&rows)?;
     for (index, row) in rows.iter().enumerate() {
-        if let Some(smart) = smart.get(&row.osd) {
+        if let Some(smart) = smart(row) {
             value[index]["smart"] = json!(smart);
+        }
+        if let Some(obstacle) = obstacle(row) {
+            value[index]["smart_obstacle"] = json!(obstacle);
         }
     }
     Ok(console.show(|| format!("OSD      STATE    DEVICE\n{}", rows.iter().map(line).collect::<String>()), || value)?)

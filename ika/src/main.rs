@@ -58,15 +58,21 @@ fn main() -> ExitCode {
     });
     let words = texts(&[&line.name[..], &line.rest].concat());
     match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] if line.leading.is_empty() => end_of_manual(manual::help(&[])),
+        [] if line.leading.is_empty() => end(manual::overview()),
+        ["--help" | "-h"] => end(manual::overview()),
         ["--version" | "-V", ..] => end(manual::print_version()),
         ["--help" | "-h" | "help", ..] => {
             end_of_manual(manual::help(words[1..].split(|word| word.starts_with('-')).next().unwrap_or_default()))
         }
         // Unlike the parser's error, the manual's names the right command.
         ["disk" | "host", "add", ..] => end_of_manual(manual::help(&words[..2])),
-        _ if line.runner == Runner::Program => run(line.parse(Own::command()).unwrap_or_else(|error| error.exit())),
-        _ => cli::run_line(&line, manual::built_commands, mon_state::check_arguments, &host_options::Settings),
+        _ if line.runner == Runner::Program => {
+            run(line.parse(manual::with_examples(Own::command())).unwrap_or_else(|error| error.exit()))
+        }
+        _ => match cli::run_line(&line, manual::built_commands, mon_state::check_arguments, &host_options::Settings) {
+            ExitCode::SUCCESS if line.runner == Runner::Client => end(manual::complete_help(&words)),
+            code => code,
+        },
     }
 }
 

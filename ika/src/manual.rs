@@ -1,5 +1,6 @@
 //! Renders the tree of commands: as help, completions, man pages and `docs/reference/commands.md`.
 
+mod everyday;
 mod groups;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,8 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 
 use crate::local_cluster::print;
+
+const ABOUT: &str = "A distributed storage system for S3, block images, files and objects";
 
 /// The program's version, its release and its commit. `deploy/package` reads the first word.
 fn version() -> String {
@@ -26,7 +29,7 @@ pub fn print_version() -> Result<()> {
 /// The tree with a description of every family.
 fn commands() -> Command {
     let all = crate::commands::tree().version(version());
-    let all = all.about("A distributed storage system for S3, block images, files and objects");
+    let all = with_examples(all.about(ABOUT));
     // Each source numbers its commands from zero, so only the names give a common order.
     with_descriptions("", all.mut_subcommands(|family| family.display_order(0)))
 }
@@ -52,12 +55,30 @@ fn with_descriptions(path: &str, command: Command) -> Command {
     })
 }
 
+/// Adds the examples to the help of a tree of commands.
+pub fn with_examples(all: Command) -> Command {
+    everyday::with_examples("", all)
+}
+
+/// Prints the examples after the help that the `cli` crate has printed for `WORDS --help`.
+pub fn complete_help(words: &[String]) -> Result<()> {
+    let path = words.split_last().filter(|(last, _)| ["--help", "-h"].contains(&last.as_str()));
+    let examples = path.and_then(|(_, path)| everyday::examples(&path.join(" ")));
+    examples.map_or(Ok(()), |examples| print(&format!("\n{examples}\n")))
+}
+
+/// `ika --help`
+pub fn overview() -> Result<()> {
+    print(&everyday::overview(ABOUT))
+}
+
 /// `ika help WORDS`: without a cluster.
 pub fn help(words: &[String]) -> Result<()> {
     print(&help_text(words)?)
 }
 
 fn help_text(words: &[String]) -> Result<String> {
+    let words = if words == ["all"] { &[] } else { words };
     let mut command = find(words)?;
     if !words.is_empty() {
         return Ok(command.render_long_help().to_string());

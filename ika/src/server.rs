@@ -14,7 +14,7 @@ use std::{collections::BTreeSet, ffi::OsString, net::SocketAddr, pin::pin, proce
 
 use anyhow::{Context, Result};
 use client::Cluster;
-use local::hosts::{Server, daemon_options};
+use local::hosts::{Server, ServerOptions, daemon_options, install_server, uninstall_server};
 use s3::Administration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -40,6 +40,12 @@ const ACTIVATION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Runs the server until SIGTERM or SIGINT.
 pub fn run(arguments: &arguments::server::Server) -> ExitCode {
+    if arguments.dry_run {
+        return end(preview(arguments));
+    }
+    if arguments.install || arguments.uninstall {
+        return end(change_unit(arguments));
+    }
     if let Err(error) = run_as::switch_user(arguments) {
         return end(Err(error));
     }
@@ -49,11 +55,32 @@ pub fn run(arguments: &arguments::server::Server) -> ExitCode {
     end(serve(arguments))
 }
 
-fn serve(arguments: &arguments::server::Server) -> Result<()> {
-    start_log("host", "agent", None, LogFormat::Text)?;
+fn read_settings(arguments: &arguments::server::Server) -> Result<Settings> {
     let text = |text: OsString| text.to_string_lossy().into_owned();
     let variables = std::env::vars_os().map(|(name, value)| (text(name), text(value)));
-    let mut settings = Settings::new(arguments, own_program()?, variables)?;
+    Settings::new(arguments, own_program()?, variables)
+}
+
+fn preview(arguments: &arguments::server::Server) -> Result<()> {
+    let mut lines = Server::preview(&read_settings(arguments)?.options)?;
+    if lines.is_empty() {
+        lines.push("These directories add no disk to a server.".to_owned());
+    }
+    print(&format!("{}\nNothing was changed.\n", lines.join("\n")))
+}
+
+fn change_unit(arguments: &arguments::server::Server) -> Result<()> {
+    let mut options = ServerOptions::new(arguments.directories.clone(), own_program()?);
+    options.db_directories.clone_from(&arguments.db_dir);
+    let lines = current_thread()?.block_on(async {
+        if arguments.install { install_server(&options).await } else { uninstall_server(&options).await }
+    })?;
+    print(&(lines.join("\n") + "\n"))
+}
+
+fn serve(arguments: &arguments::server::Server) -> Result<()> {
+    start_log("host", "agent", None, LogFormat::Text)?;
+    let mut settings = read_settings(arguments)?;
     settings.warnings.iter().for_each(|warning| say(warning));
     current_thread()?.block_on(async {
         let mut shutdown = pin!(shutdown_signal()?);

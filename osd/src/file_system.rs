@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use platform::storage::probe;
+use platform::storage::FreeSpace;
 use store::DiskStore;
 
 /// An empty file in the data directory of an OSD whose backing file grows.
@@ -18,11 +18,15 @@ const COUNT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Counts the growing stores that are on the file system of `data`, and whose data directories are beside it.
 pub(crate) fn count_sharers(data: &Path) -> NonZeroU32 {
-    let file_system = |directory: &Path| probe(&directory.join(GROWING_MARK)).ok().map(|mark| mark.space);
+    let file_system = |directory: &Path| FreeSpace::of(&directory.join(GROWING_MARK)).ok();
+    if !data.join(GROWING_MARK).exists() {
+        return NonZeroU32::MIN;
+    }
     let parent = std::path::absolute(data).ok().and_then(|data| data.parent().map(Path::to_owned));
-    let Some((own, parent)) = file_system(data).zip(parent) else { return NonZeroU32::MIN };
-    let siblings = fs::read_dir(parent).into_iter().flatten().flatten();
-    let count = siblings.filter(|entry| file_system(&entry.path()).as_ref() == Some(&own)).count();
+    let siblings = parent.into_iter().flat_map(fs::read_dir).flatten().flatten();
+    // A sibling's disk may be slow, so each comparison has a new reading of the own file system.
+    let others = siblings.filter_map(|entry| file_system(&entry.path()));
+    let count = others.filter(|other| file_system(data).is_some_and(|own| own.is_shared_with(other))).count();
     u32::try_from(count).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN)
 }
 

@@ -10,6 +10,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use nix::sys::statfs::{OVERLAYFS_SUPER_MAGIC, statfs};
+
+/// How much the free bytes of one file system can change between two readings.
+const FREE_DRIFT_BYTES_MAX: u64 = 64 << 20;
 /// Stacked devices and file systems that are followed, such as dm-crypt on LVM on a partition.
 const LAYERS_MAX: usize = 8;
 
@@ -37,6 +41,45 @@ pub struct Storage {
     pub disks: BTreeSet<Disk>,
     /// The file system, or the pool of a subvolume or dataset.
     pub space: Space,
+}
+
+/// A reading of the free space that a path allocates from.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct FreeSpace {
+    space: Space,
+    /// Whether this is an overlayfs whose upper directory is out of sight, as the root of a container.
+    hides_file_system: bool,
+    total_bytes: u64,
+    free_bytes: u64,
+}
+
+impl FreeSpace {
+    /// It blocks if the path's disk hangs.
+    pub fn of(path: &Path) -> io::Result<Self> {
+        let (Storage { disks, space }, figures) = (probe(path)?, statfs(path)?);
+        let bytes = |blocks: u64| blocks.saturating_mul(u64::try_from(figures.block_size()).unwrap_or(0));
+        let is_unidentified = disks.iter().all(|disk| matches!(disk, Disk::Unidentified(_)));
+        Ok(Self {
+            space,
+            hides_file_system: is_unidentified && figures.filesystem_type() == OVERLAYFS_SUPER_MAGIC,
+            total_bytes: bytes(figures.blocks()),
+            free_bytes: bytes(figures.blocks_available()),
+        })
+    }
+
+    /// The bytes that a user other than root can allocate.
+    pub fn bytes(&self) -> u64 {
+        self.free_bytes
+    }
+
+    /// Compares two readings of about the same time. overlayfs reports the figures of its upper file system, so they
+    /// reveal that a container's root and its volume are on one.
+    pub fn is_shared_with(&self, other: &Self) -> bool {
+        let has_same_figures =
+            self.total_bytes == other.total_bytes && self.free_bytes.abs_diff(other.free_bytes) <= FREE_DRIFT_BYTES_MAX;
+        self.space == other.space || ((self.hides_file_system || other.hides_file_system) && has_same_figures)
+    }
 }
 
 /// Examines a file, a directory or a block device. It blocks if the path's disk hangs.
@@ -164,6 +207,26 @@ mod tests {
         for (device, disks) in [("sdb", "sdb"), ("sda/sda2", "sda"), ("dm-1", "sda"), ("md0", "sda sdb")] {
             let expected: BTreeSet<PathBuf> = disks.split(' ').map(|disk| sysfs.join(disk)).collect();
             assert_eq!(whole_disks(sysfs.join(device), LAYERS_MAX), expected, "{device}");
+        }
+    }
+
+    #[test]
+    fn only_a_hidden_file_system_is_recognized_by_its_figures() {
+        let reading = |name: &str, total: u64, free: u64| FreeSpace {
+            space: Space(name.to_owned()),
+            hides_file_system: name == "root",
+            total_bytes: total << 20,
+            free_bytes: free << 20,
+        };
+        let volume = reading("volume", 9000, 5000);
+        for (other, expected) in [
+            (reading("volume", 9000, 1), true),
+            (reading("root", 9000, 5064), true),
+            (reading("root", 9000, 5065), false),
+            (reading("root", 9001, 5000), false),
+            (reading("twin", 9000, 5000), false),
+        ] {
+            assert_eq!([volume.is_shared_with(&other), other.is_shared_with(&volume)], [expected; 2], "{other:?}");
         }
     }
 

@@ -9,10 +9,13 @@ use std::{
 };
 
 use anyhow::Result;
-use platform::hangs::in_directory;
+use platform::{
+    hangs::in_directory,
+    storage::{Disk, probe},
+};
 use telemetry::clock::boot_clock_now;
 use tokio::sync::watch;
-use types::OsdId;
+use types::{OsdId, Time};
 
 use super::duties::Agent;
 use crate::{
@@ -20,7 +23,7 @@ use crate::{
     directory::folder::Folder,
     system::{
         devices::canonical,
-        smart::{self, Smart, SmartState},
+        smart::{self, Smart, SmartReading, SmartState},
     },
 };
 
@@ -29,32 +32,50 @@ const DEVICES_MAX: usize = 256;
 /// How soon the SMART data of a new disk is read, and how often that of the others.
 const NEW_DISKS_INTERVAL: Duration = Duration::from_secs(5);
 const SMART_INTERVAL: Duration = Duration::from_secs(600);
+/// For the disks below backing files. Some disks take each reading for activity, and those of an idle server should sleep.
+const SLEEPING_INTERVAL: Duration = Duration::from_hours(1);
 
-/// The last verdict on each disk.
+/// The last verdict on each disk, and the worst one on the disks below each backing file.
 pub(crate) type Verdicts = BTreeMap<PathBuf, Smart>;
+
+#[derive(Default)]
+struct KnownDisk {
+    /// When to read it next.
+    due: Time,
+    verdict: Option<Smart>,
+    has_warned: bool,
+}
 
 /// Keeps the verdicts on the OSDs' disks current. A disk in standby keeps its last one. It never returns.
 pub(super) async fn follow_smart_data(agent: &Agent, verdicts: &watch::Sender<Verdicts>) {
     let mut duty = agent.duty("read SMART data", NEW_DISKS_INTERVAL);
-    let mut due = BTreeMap::new();
+    let mut known = BTreeMap::<_, KnownDisk>::new();
     loop {
         duty.tick().await;
         let Some(folder) = duty.finish(Folder::snapshot(agent.directory())) else { continue };
         let before = verdicts.borrow().clone();
-        let disks: BTreeSet<PathBuf> = folder.osds().into_iter().flat_map(|osd| disks_of(&folder, osd)).collect();
+        let disks: BTreeSet<OsdDisk> = folder.osds().into_iter().flat_map(|osd| disks_of(&folder, osd)).collect();
         // The replacement of a disk may have the same path, but is a new device.
-        let identify = |disk: PathBuf| (fs::metadata(&disk).map(|node| node.ino()).unwrap_or_default(), disk);
-        let disks: Vec<(u64, PathBuf)> = disks.into_iter().map(identify).collect();
-        due.retain(|known, _| disks.contains(known));
-        verdicts.send_modify(|verdicts| verdicts.retain(|disk, _| due.keys().any(|(_, known)| known == disk)));
-        for (node, disk) in disks {
-            let due = due.entry((node, disk.clone())).or_insert_with(boot_clock_now);
-            if boot_clock_now() >= *due {
-                *due = boot_clock_now() + SMART_INTERVAL;
-                let verdict = duty.finish(smart::read(&disk).await).flatten();
-                verdicts.send_modify(|verdicts| verdicts.extend(verdict.map(|verdict| (disk, verdict))));
+        let identify = |disk: &OsdDisk| (fs::metadata(&disk.path).map_or(0, |node| node.ino()), disk.path.clone());
+        let present: BTreeSet<(u64, PathBuf)> = disks.iter().map(identify).collect();
+        known.retain(|identity, _| present.contains(identity));
+        let mut worst = Verdicts::new();
+        for disk in &disks {
+            let state = known.entry(identify(disk)).or_default();
+            if boot_clock_now() >= state.due {
+                state.due = boot_clock_now() + if disk.is_below_file() { SLEEPING_INTERVAL } else { SMART_INTERVAL };
+                let SmartReading { verdict, obstacle } = duty.finish(smart::read(&disk.path).await).unwrap_or_default();
+                if let Some(obstacle) = obstacle.filter(|_| !std::mem::replace(&mut state.has_warned, true)) {
+                    tracing::warn!("cannot read the SMART data of {}: {obstacle}", disk.path.display());
+                }
+                state.verdict = verdict.or(state.verdict.take());
+            }
+            let is_worse = |verdict: &Smart| worst.get(&disk.listed_as).is_none_or(|other| verdict.state > other.state);
+            if let Some(verdict) = state.verdict.clone().filter(is_worse) {
+                worst.insert(disk.listed_as.clone(), disk.label(verdict));
             }
         }
+        verdicts.send_replace(worst);
         if *verdicts.borrow() != before {
             agent.wake_duties();
         }
@@ -120,25 +141,69 @@ fn describe(entry: &Path, mounts: &str) -> Option<Device> {
     Some(device)
 }
 
-/// The block devices of an OSD: that of its data, and its DB device.
-fn disks_of(folder: &Folder, osd: OsdId) -> Vec<PathBuf> {
+/// A block device that an OSD depends on.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct OsdDisk {
+    path: PathBuf,
+    /// The disk's row in the list of devices: the disk itself, or the OSD's backing file.
+    listed_as: PathBuf,
+}
+
+impl OsdDisk {
+    fn is_below_file(&self) -> bool {
+        self.path != self.listed_as
+    }
+
+    /// The row of a backing file does not name the disk, so the cause does.
+    fn label(&self, verdict: Smart) -> Smart {
+        let name = |cause| if self.is_below_file() { format!("{cause} ({})", self.path.display()) } else { cause };
+        Smart::new(verdict.state, verdict.cause.map(name))
+    }
+}
+
+/// The device of an OSD's data and its DB device, or the disks below its backing file and its database.
+fn disks_of(folder: &Folder, osd: OsdId) -> BTreeSet<OsdDisk> {
     let (medium, db_device) = (folder.medium(osd), folder.volumes(osd).and_then(|(_, all)| all.db_device.as_deref()));
-    let is_disk = |path: &PathBuf| fs::metadata(path).is_ok_and(|file| file.file_type().is_block_device());
-    medium.device().into_iter().chain(db_device).map(canonical).filter(is_disk).collect()
+    let devices = medium.device().into_iter().chain(db_device).map(canonical);
+    let mut disks: BTreeSet<_> = devices.map(|path| OsdDisk { listed_as: path.clone(), path }).collect();
+    if medium.device().is_none() && folder.detached_directory(osd).is_none() {
+        let files = ["block", "db"].map(|name| folder.osd_path(osd).join(name));
+        // Other health checks report a directory that is missing or hangs.
+        let below = move || files.iter().flat_map(|file| probe(file)).flat_map(|found| found.disks).collect::<Vec<_>>();
+        for disk in in_directory(&folder.osd_directory(osd), below).unwrap_or_default() {
+            if let Disk::Named(name) = disk {
+                disks.insert(OsdDisk { path: name.into(), listed_as: folder.shown_block_path(osd) });
+            }
+        }
+    }
+    disks.retain(|disk| fs::metadata(&disk.path).is_ok_and(|file| file.file_type().is_block_device()));
+    disks
 }
 
 /// Reads the disks of a cluster directory now. Returns the worst verdict for each OSD that has one.
 pub async fn read_smart_data(path: &Path) -> Result<BTreeMap<OsdId, Smart>> {
-    let (folder, mut worst) = (Folder::snapshot(path)?, BTreeMap::new());
+    let readings = read_smart_data_and_obstacles(path).await?.into_iter();
+    Ok(readings.filter_map(|(osd, reading)| Some((osd, reading.verdict?))).collect())
+}
+
+/// Reads the disks of a cluster directory now. Returns the worst verdict and an obstacle for each OSD.
+#[doc(hidden)]
+pub async fn read_smart_data_and_obstacles(path: &Path) -> Result<BTreeMap<OsdId, SmartReading>> {
+    let (folder, mut readings) = (Folder::snapshot(path)?, BTreeMap::new());
     for osd in folder.osds() {
-        let mut verdicts = Vec::new();
+        let (mut verdicts, mut obstacle) = (Vec::new(), None);
         for disk in disks_of(&folder, osd) {
-            let unreadable = |error| Some(Smart::new(SmartState::Warning, Some(format!("{error:#}"))));
-            verdicts.extend(smart::read(&disk).await.unwrap_or_else(unreadable));
+            match smart::read(&disk.path).await {
+                Ok(reading) => {
+                    verdicts.extend(reading.verdict.map(|verdict| disk.label(verdict)));
+                    obstacle = obstacle.or(reading.obstacle);
+                }
+                Err(error) => verdicts.push(Smart::new(SmartState::Warning, Some(format!("{error:#}")))),
+            }
         }
-        worst.extend(verdicts.into_iter().max_by_key(|smart| smart.state).map(|smart| (osd, smart)));
+        readings.insert(osd, SmartReading { verdict: verdicts.into_iter().max_by_key(|smart| smart.state), obstacle });
     }
-    Ok(worst)
+    Ok(readings)
 }
 
 #[cfg(test)]

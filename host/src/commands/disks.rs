@@ -16,11 +16,15 @@ use anyhow::{Context, Result, bail};
 use client::{Cluster, Config, Error};
 use lifecycle::retirement::Step;
 use nix::sys::signal::Signal;
+use protection::Reduction;
 use serde::Serialize;
 use types::{EntityName, OsdId, OsdUuid};
 
 use crate::{
-    cluster::drain::{self, Drain},
+    cluster::{
+        drain::{self, Drain},
+        shrinking,
+    },
     daemons::{
         launch::{Launcher, READY_TIMEOUT},
         osds::{
@@ -96,6 +100,8 @@ pub struct DiskPlan {
     uuid: Option<OsdUuid>,
     /// The record of the replacement, which may not be in `ika.toml` yet.
     new: Option<(AddedOsd, Layout)>,
+    /// The lower replica count that the remaining OSDs need.
+    reduction: Option<Reduction>,
 }
 
 impl DiskPlan {
@@ -124,6 +130,7 @@ impl DiskPlan {
             _ => {}
         }
         let uuid = state.map(|state| state.uuid);
+        let mut reduction = None;
         let new = match &options.replacement {
             Some(replacement) => {
                 let new = plan_replacement(&folder, &cluster, &options, replacement).await?;
@@ -131,13 +138,12 @@ impl DiskPlan {
                 Some((new, layout))
             }
             None if uuid.is_some() => {
-                drain::check_placement(&map, osd)?;
-                drain::check_capacity(&cluster, &[osd], &format!("osd.{osd}"), 1000).await?;
+                reduction = plan_retirement(&cluster, osd).await?;
                 None
             }
             None => None,
         };
-        Ok(Self { options, folder, cluster, is_local, uuid, new })
+        Ok(Self { options, folder, cluster, is_local, uuid, new, reduction })
     }
 
     /// The steps, one per line.
@@ -155,6 +161,9 @@ impl DiskPlan {
             lines.push(format!("forget osd.{osd}, which has already been purged or moved, and keep its data"));
             return lines;
         }
+        lines.extend(self.reduction.iter().map(|Reduction { former_size, size, .. }| {
+            format!("lower the managed pools from {former_size} replicas to {size}, as the protection goal allows")
+        }));
         let pgs = drain::pgs_on(&self.cluster.map(), osd);
         lines.push(format!("set the CRUSH weight of osd.{osd} to 0 and mark it out; it serves {pgs} PGs"));
         lines.push(format!("wait until other OSDs hold every replica and osd.{osd} is safe to destroy"));
@@ -180,7 +189,7 @@ impl DiskPlan {
 
     /// Runs the plan. The cluster directory is unlocked while data moves. The future may be dropped at any time.
     pub async fn carry_out(self, mut progress: impl FnMut(&str) + Send) -> Result<DiskOutcome> {
-        let Self { options, mut folder, cluster, is_local, uuid, new } = self;
+        let Self { options, mut folder, cluster, is_local, uuid, new, reduction } = self;
         let mut launcher = Launcher::new(&options.program, &mut progress);
         let osd = options.osd;
         let mut outcome = DiskOutcome::default();
@@ -197,6 +206,11 @@ impl DiskPlan {
         let drain = Drain { cluster: &cluster, osd, uuid };
         if let Some(new) = outcome.new_osd {
             drain.hand_over_to(new).await?;
+        }
+        if reduction.is_some() {
+            let changed = || Error::retry("the goal or the OSDs have changed meanwhile; repeat the command");
+            let size = shrinking::apply(&cluster, &[osd]).await?.ok_or_else(changed)?.size;
+            launcher.say(&format!("lowering the managed pools to {size} replica(s), as the protection goal allows"));
         }
         drain.begin(&mut launcher).await?;
         let host = cluster.map().osds.get(&osd).map(|state| state.host.clone());
@@ -229,6 +243,22 @@ fn linked_directory(path: &Path) -> Option<PathBuf> {
 
 fn is_same_medium(one: &Medium, other: &Medium) -> bool {
     one == other || one.device().zip(other.device()).is_some_and(|(one, other)| canonical(one) == canonical(other))
+}
+
+/// Checks that the other OSDs can hold the data, if necessary with fewer replicas.
+async fn plan_retirement(cluster: &Cluster, osd: OsdId) -> Result<Option<Reduction>> {
+    let (map, subject) = (cluster.map(), format!("osd.{osd}"));
+    let advice = format!(
+        "add or start an OSD first, use `ika disk replace {osd}`, or accept fewer replicas with `ika protection set disk` \
+         (two) or `ika protection set none` (one)"
+    );
+    let mut reduction = None;
+    if let Err(refusal) = drain::check_placement_without(&map, &[osd], &subject, &advice) {
+        let lower = reduction.insert(shrinking::preview(cluster, &[osd]).await?.ok_or(refusal)?);
+        drain::check_placement(&*shrinking::reduced_map(&map, lower)?, osd)?;
+    }
+    let kept_permille = reduction.as_ref().map_or(1000, |lower| lower.size * 1000 / lower.former_size);
+    drain::check_capacity(cluster, &[osd], &subject, kept_permille.into()).await.map(|()| reduction)
 }
 
 async fn plan_replacement(

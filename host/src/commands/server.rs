@@ -8,6 +8,7 @@
 //! 3. A server uses only the directories that it is given, and never starts beside the server that it is a copy of.
 
 mod boot_order;
+mod boot_unit;
 mod conversion;
 mod db_directories;
 mod directories;
@@ -17,6 +18,7 @@ mod loss;
 mod monitor_damage;
 mod monitors;
 mod mounts;
+mod outlook;
 mod small_files;
 
 use std::{
@@ -62,6 +64,7 @@ use crate::{
         devices::Survey, memory::HostMemory, monitor_commands::connect, process::RunningProcess, space::check_room,
     },
 };
+pub use boot_unit::{install_server, uninstall_server};
 use directories::{Directories, MainState, WITHOUT_DIRECTORY};
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
@@ -164,6 +167,22 @@ impl Server {
         Folder::snapshot(directory).is_ok_and(is_server)
             && File::open(directory.join("agent.lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok())
             && running_daemons(directory).is_empty()
+    }
+
+    /// Says what the new directories would do to the usable space and the safety. Changes nothing, so it also works
+    /// while the server runs.
+    #[doc(hidden)]
+    pub fn preview(options: &ServerOptions) -> Result<Vec<String>> {
+        directories::check_responding(options)?;
+        let directories = Directories::inspect(options)?;
+        let folder = (directories.state == MainState::Present).then(|| Folder::snapshot(&directories.main));
+        let folder = folder.transpose()?;
+        if let Some(folder) = &folder {
+            check_existing(folder, options)?;
+            directories.check_against(folder, options)?;
+        }
+        directories.empty().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))?;
+        outlook::of_new_directories(&directories, folder.as_ref())
     }
 
     /// Checks and locks the directories.
@@ -301,6 +320,7 @@ impl Server {
         monitors::check_ports(&folder, options)?;
         folder.set_listeners(&listeners)?;
         loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
+        outlook::of_new_directories(&directories, Some(&folder))?.iter().for_each(|line| launcher.say(line));
         directories.record(&mut folder, launcher)?;
         db_directories::attach(&folder, options, launcher)?;
         monitors::prepare(&mut folder, options, launcher)?;

@@ -92,7 +92,7 @@ pub(crate) async fn begin_stopping_unit(daemon: &Daemon) -> Result<()> {
     run("systemctl", &["stop", "--no-block", &format!("ika@{}.service", daemon.name)]).await.map(drop)
 }
 
-async fn run(program: &str, arguments: &[&str]) -> Result<String> {
+pub(crate) async fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let shown = format!("{program} {}", arguments.join(" "));
     let output = tokio::process::Command::new(program).args(arguments).stdin(Stdio::null()).output().await;
     let output = output.with_context(|| format!("run `{shown}`"))?;

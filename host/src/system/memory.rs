@@ -30,6 +30,12 @@ fn osds_of_host(data: &Path) -> u64 {
     recorded.trim().parse().unwrap_or(visible).max(1)
 }
 
+/// `MemTotal` of `/proc/meminfo`. In an LXC container it is the limit, whose cgroup is out of sight.
+fn shown_bytes(meminfo: &str) -> Option<u64> {
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.trim().strip_suffix(" kB")?.parse::<u64>().ok()?.checked_mul(1024)
+}
+
 /// The lowest memory limit of a cgroup and its ancestors.
 #[derive(Debug, PartialEq, Eq)]
 struct Limit {
@@ -46,12 +52,14 @@ impl Limit {
     fn find(membership: &str, mount: &Path) -> Option<Self> {
         let mut limits = Vec::new();
         for line in membership.lines() {
-            let (root, file, path) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
-                [_, "", path] => (mount.to_owned(), "memory.max", path),
-                [_, "memory", path] => (mount.join("memory"), "memory.limit_in_bytes", path),
+            // Above `memory.high`, the kernel throttles a cgroup until it has given memory back.
+            let (root, files, path): (_, &[&str], _) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+                [_, "", path] => (mount.to_owned(), &["memory.max", "memory.high"], path),
+                [_, "memory", path] => (mount.join("memory"), &["memory.limit_in_bytes"], path),
                 _ => continue,
             };
-            for cgroup in Path::new(path.trim_start_matches('/')).ancestors() {
+            let cgroups = Path::new(path.trim_start_matches('/')).ancestors();
+            for (cgroup, file) in cgroups.flat_map(|cgroup| files.iter().map(move |file| (cgroup, file))) {
                 // A cgroup without a limit has no such file, or has `max` in it.
                 let text = fs::read_to_string(root.join(cgroup).join(file)).unwrap_or_default();
                 limits.extend(text.trim().parse().ok().map(|bytes| Self { bytes, cgroup: cgroup.to_owned() }));
@@ -80,7 +88,9 @@ impl HostMemory {
     /// The budget that applies to this process.
     pub fn of_process() -> Self {
         let installed = nix::sys::sysinfo::sysinfo().map_or(u64::MAX, |info| info.ram_total());
-        Self { installed, limit: Limit::of_process() }
+        // A confined daemon may not see the file.
+        let shown = fs::read_to_string("/proc/meminfo").ok().and_then(|text| shown_bytes(&text));
+        Self { installed: installed.min(shown.unwrap_or(u64::MAX)), limit: Limit::of_process() }
     }
 
     /// The whole budget.
@@ -146,6 +156,14 @@ mod tests {
         assert_eq!(find("0::/a/b\n"), Some(Limit { bytes: 500, cgroup: "a".into() }));
         assert_eq!(find("4:memory:/docker/x\n1:cpu:/a\n0::/\n"), Some(Limit { bytes: 700, cgroup: "".into() }));
         assert_eq!(find("0::/other\n"), None);
+        fs::write(mount.path().join("a/b/memory.high"), "400\n").unwrap();
+        assert_eq!(find("0::/a/b\n"), Some(Limit { bytes: 400, cgroup: "a/b".into() }));
+    }
+
+    #[test]
+    fn the_memory_that_an_lxc_container_shows_is_read() {
+        assert_eq!(shown_bytes("MemTotal:        1048576 kB\nMemFree:  5 kB\n"), Some(1 << 30));
+        assert_eq!(["", "MemTotal: 5 pages\n"].map(shown_bytes), [None; 2]);
     }
 
     #[test]

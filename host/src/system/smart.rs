@@ -15,6 +15,9 @@ const REALLOCATED_MAX: u64 = 100;
 /// The part of a flash disk's rated endurance that leaves time to order another, in percent.
 const WEAR_MAX: u64 = 94;
 
+/// The bit of an NVMe drive's critical warning that says that it is too hot or too cold.
+const NVME_TEMPERATURE: u64 = 1 << 1;
+
 const PENDING: [&str; 3] = ["Current_Pending_Sector", "Pending_Sector_Count", "Total_Pending_Sectors"];
 const UNCORRECTABLE: [&str; 3] = ["Offline_Uncorrectable", "Total_Offl_Uncorrectabl", "Uncorrectable_Sector_Ct"];
 const REPORTED_ERRORS: [&str; 5] = [
@@ -98,16 +101,40 @@ fn assess(report: &Value) -> Option<Smart> {
         |(count, max, unit): (Option<u64>, u64, &str)| Some(format!("{}{unit}", count.filter(|n| *n > max)?));
     let failed = attributes(report).find(|row| row["when_failed"] == "now").and_then(|row| row["name"].as_str());
     let cause = failed.map(|name| format!("{name:.32} has failed")).or_else(|| counters.into_iter().find_map(exceeded));
+    // Any critical warning clears `passed`, but that of the temperature ends when the drive has cooled.
+    let warnings = report["smart_status"]["nvme"]["value"].as_u64();
     Some(match (has_passed, cause) {
+        (false, cause) if warnings == Some(NVME_TEMPERATURE) => {
+            Smart::new(SmartState::Warning, cause.or(Some("its temperature is outside its limits".into())))
+        }
         (true, None) => Smart::new(SmartState::Good, None),
         (true, cause) => Smart::new(SmartState::Warning, cause),
         (false, cause) => Smart::new(SmartState::Failing, cause.or(Some("its self-assessment failed".into()))),
     })
 }
 
-/// Reads a disk without waking it. `None` if it has no SMART data, or if smartctl is not installed.
-pub(crate) async fn read(disk: &Path) -> Result<Option<Smart>> {
-    let Ok(program) = path_of("smartctl") else { return Ok(None) };
+/// What smartctl says about a disk. Both are `None` if the disk has no SMART data, or if smartctl is not installed.
+#[derive(Debug, Default)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct SmartReading {
+    /// The state of the disk.
+    pub verdict: Option<Smart>,
+    /// Why the disk's data is out of reach.
+    pub obstacle: Option<String>,
+}
+
+/// smartctl's message about missing rights, or about a RAID controller, whose disks need an option such as `-d megaraid,N`.
+fn obstacle(report: &Value) -> Option<String> {
+    let messages = report["smartctl"]["messages"].as_array().into_iter().flatten();
+    let is_obstacle = |text: &&str| ["'-d ", "Permission denied", "not permitted"].iter().any(|it| text.contains(it));
+    let message = messages.filter_map(|message| message["string"].as_str()).find(is_obstacle)?;
+    Some(format!("{:.200}", message.replace(char::is_control, " ")))
+}
+
+/// Reads a disk without waking it.
+pub(crate) async fn read(disk: &Path) -> Result<SmartReading> {
+    let Ok(program) = path_of("smartctl") else { return Ok(SmartReading::default()) };
     let mut smartctl = tokio::process::Command::new(program);
     smartctl
         .args(["--json", "--nocheck=standby", "--health", "--attributes", "--log=error", "--log=devstat"])
@@ -116,7 +143,9 @@ pub(crate) async fn read(disk: &Path) -> Result<Option<Smart>> {
     let output = tokio::time::timeout(TIMEOUT, smartctl.stdin(Stdio::null()).kill_on_drop(true).output()).await;
     let failed = || format!("run smartctl on {}", disk.display());
     let report = output.with_context(failed)?.with_context(failed)?.stdout;
-    Ok(assess(&serde_json::from_slice(&report).with_context(failed)?))
+    let report = serde_json::from_slice(&report).with_context(failed)?;
+    let verdict = assess(&report);
+    Ok(SmartReading { obstacle: obstacle(&report).filter(|_| verdict.is_none()), verdict })
 }
 
 #[cfg(test)]
@@ -192,6 +221,25 @@ mod tests {
     #[test]
     fn a_disk_without_data_has_no_verdict() {
         let message = json!({ "string": "/dev/vda: Unable to detect device type", "severity": "error" });
-        assert_eq!(assess(&json!({ "smartctl": { "messages": [message], "exit_status": 1 } })), None);
+        let report = json!({ "smartctl": { "messages": [message], "exit_status": 1 } });
+        assert_eq!((assess(&report), obstacle(&report)), (None, None));
+    }
+
+    #[test]
+    fn a_raid_controller_and_missing_rights_are_obstacles() {
+        for text in ["/dev/sda failed: a controller, try adding '-d megaraid,N'", "/dev/sda failed: Permission denied"]
+        {
+            let report = json!({ "smartctl": { "messages": [{ "string": text }], "exit_status": 2 } });
+            assert_eq!(obstacle(&report).as_deref(), Some(text));
+        }
+    }
+
+    #[test]
+    fn a_hot_nvme_drive_is_not_failing() {
+        let verdict = |bits: u64| {
+            assess(&json!({ "smart_status": { "passed": false, "nvme": { "value": bits } } })).unwrap().to_string()
+        };
+        assert_eq!(verdict(0b10), "warning: its temperature is outside its limits");
+        assert_eq!([0b1, 0b110].map(verdict), ["failing: its self-assessment failed"; 2]);
     }
 }

@@ -1,12 +1,9 @@
 //! Free space for the backing files of OSDs.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use platform::storage::probe;
+use platform::storage::FreeSpace;
 
 /// Bytes that must stay free beside the backing files, for metadata, logs and monitors.
 const SPARE_BYTES: u64 = 1 << 30;
@@ -39,13 +36,24 @@ pub(crate) fn existing_ancestor(directory: &Path) -> Result<PathBuf> {
 
 /// The free bytes of the file systems of some directories, which need not exist yet. Each file system counts once.
 pub fn total_free_bytes(directories: &[PathBuf]) -> Result<u64> {
-    let mut free = BTreeMap::new();
+    let groups = by_file_system(directories.iter().map(PathBuf::as_path))?;
+    Ok(groups.iter().map(|(free, _)| free.bytes()).fold(0, u64::saturating_add))
+}
+
+/// Groups directories, which need not exist yet, by the free space that they share.
+pub(crate) fn by_file_system<'p>(
+    directories: impl Iterator<Item = &'p Path>,
+) -> Result<Vec<(FreeSpace, Vec<&'p Path>)>> {
+    let mut groups: Vec<(FreeSpace, Vec<&Path>)> = Vec::new();
     for directory in directories {
         let existing = existing_ancestor(directory)?;
-        let space = probe(&existing).with_context(|| format!("examine {}", existing.display()))?.space;
-        free.insert(space, free_bytes(&existing)?);
+        let free = FreeSpace::of(&existing).with_context(|| format!("examine {}", existing.display()))?;
+        match groups.iter_mut().find(|(other, _)| other.is_shared_with(&free)) {
+            Some((_, members)) => members.push(directory),
+            None => groups.push((free, vec![directory])),
+        }
     }
-    Ok(free.into_values().fold(0, u64::saturating_add))
+    Ok(groups)
 }
 
 /// Refuses if the file system of a directory, which need not exist yet, has no room for backing files of this size.

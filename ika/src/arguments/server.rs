@@ -4,6 +4,27 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+/// The options that the server stores, or that are for one start.
+const NOT_IN_A_UNIT: [&str; 17] = [
+    "s3_port",
+    "dashboard_port",
+    "mon_port",
+    "listen",
+    "host",
+    "monitors",
+    "degraded",
+    "accept_loss",
+    "convert",
+    "dry_run",
+    "restore",
+    "bucket",
+    "cors_origin",
+    "address",
+    "console_address",
+    "quiet",
+    "run_as",
+];
+
 /// `ika server`
 #[derive(Debug, Args)]
 #[command(after_help = "IKA_ROOT_USER and IKA_ROOT_PASSWORD set the S3 access key and secret, and the dashboard's \
@@ -47,6 +68,15 @@ pub struct Server {
     /// Fail instead of creating a new server, so that missing mounts cannot start an empty one
     #[arg(long)]
     pub no_create: bool,
+    /// Show what the new directories would do to the usable space and the safety, and start nothing
+    #[arg(long, conflicts_with_all = ["accept_loss", "convert", "restore"])]
+    pub dry_run: bool,
+    /// Make this existing server start at boot with a systemd unit, and start it; other options keep their stored values
+    #[arg(long, conflicts_with_all = NOT_IN_A_UNIT, conflicts_with = "uninstall")]
+    pub install: bool,
+    /// Stop and remove the unit of --install; the data stays
+    #[arg(long, conflicts_with_all = NOT_IN_A_UNIT, conflicts_with = "db_dir")]
+    pub uninstall: bool,
     /// Fill a new server from the newest backup of `all` in this directory or s3:URL; later starts restore nothing
     #[arg(long, value_name = "LOCATION", requires = "passphrase_file", conflicts_with = "convert")]
     pub restore: Option<String>,

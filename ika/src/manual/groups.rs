@@ -1,4 +1,4 @@
-//! The list of commands in `ika --help`, grouped by task, and the descriptions of command families.
+//! The list of commands in `ika help all`, grouped by task, and the descriptions of command families.
 
 use clap::Command;
 
@@ -9,7 +9,10 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Protect data", &["protection", "backup", "mirror", "remote", "job", "schedule"]),
     ("Watch the cluster", &["status", "health", "alert", "watch", "df", "progress", "top", "log", "dashboard"]),
     ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store", "time-sync-status"]),
-    ("Manage hosts and disks", &["host", "node", "disk", "device", "upgrade", "version", "versions", "features"]),
+    (
+        "Manage hosts and disks",
+        &["cluster", "host", "node", "disk", "device", "upgrade", "version", "versions", "features"],
+    ),
     ("Manage pools and daemons", &["osd", "pg", "mon", "mgr", "mds", "service", "quorum_status", "fsid"]),
     ("Manage keys and settings", &["auth", "config", "config-key"]),
     ("Plan capacity and placement", &["what-if", "durability", "forecast", "balancer", "crushtool", "osdmaptool"]),
@@ -18,6 +21,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
 
 /// Descriptions of the families that exist only as the first words of monitor commands.
 pub(super) const FAMILIES: &[(&str, &str)] = &[
+    ("cluster", "Describe the hosts, racks and pools in one file, and apply it"),
     ("crash", "List, show and archive the crash reports of daemons"),
     ("node", "List the daemons of each host"),
     ("service", "Show the daemons that have registered through librados"),

@@ -175,6 +175,25 @@ fn every_command_is_listed_once_in_a_group() {
     }
 }
 
+#[test]
+fn the_short_help_fits_a_screen_and_each_of_its_commands_has_a_valid_example() {
+    let help = everyday::overview(ABOUT);
+    assert!(help.lines().count() <= 45 && help.lines().all(|line| line.len() <= 80), "{help}");
+    assert_eq!(help_text(&["all".to_owned()]).unwrap(), help_text(&[]).unwrap());
+    for (name, _) in everyday::OVERVIEW.iter().flat_map(|(_, commands)| *commands) {
+        let help = help_text(&[(*name).to_owned()]).unwrap();
+        assert!(help.contains(&format!("Examples:\n  ika {name} ")), "{help}");
+    }
+    let mut all = commands();
+    let first_steps = help.lines().filter_map(|line| line.strip_prefix("  ika "));
+    for line in first_steps.chain(everyday::EXAMPLES.iter().copied()) {
+        let words: Vec<&str> = line.split(' ').take_while(|word| *word != "--format").collect();
+        if let Err(error) = all.try_get_matches_from_mut(["ika"].iter().chain(&words)) {
+            panic!("ika {line}: {error}");
+        }
+    }
+}
+
 /// Two commands of one name under the same parent once ended the one for bash with a panic.
 #[test]
 fn every_shell_completes_commands() {

@@ -10,7 +10,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use nix::unistd::{AccessFlags, Uid, access};
-use platform::{hangs::Operation, storage::probe};
+use platform::hangs::Operation;
 use types::{ClusterId, OsdId, Uuid};
 
 use super::{ServerOptions, mounts::check_mounted};
@@ -24,7 +24,7 @@ use crate::{
     system::{
         devices::PROBE_TIMEOUT,
         files::{sync_directory, write_private},
-        space::{check_room, existing_ancestor},
+        space::{by_file_system, check_room, existing_ancestor},
     },
 };
 
@@ -105,6 +105,11 @@ impl Directories {
 
     pub fn all(&self) -> impl Iterator<Item = &Path> {
         [self.main.as_path()].into_iter().chain(self.others.iter().map(|(path, _)| path.as_path()))
+    }
+
+    /// The further directories that get a new OSD.
+    pub fn empty(&self) -> impl Iterator<Item = &Path> {
+        self.others.iter().filter(|(_, label)| label.is_none()).map(|(path, _)| path.as_path())
     }
 
     /// The directories that have an OSD of their own, with the OSD's UUID.
@@ -241,10 +246,8 @@ impl Directories {
         let osds: Vec<OsdId> = numbered.filter_map(|osd| osd.id).collect();
         folder.attach_directories(given)?;
         osds.into_iter().try_for_each(|osd| link_directory(folder, osd))?;
-        let mut file_systems = BTreeMap::new();
-        for path in self.all() {
-            let space = probe(path).with_context(|| format!("inspect {}", path.display()))?.space;
-            if let Some(other) = file_systems.insert(space, path) {
+        for (_, sharers) in by_file_system(self.all())? {
+            for (other, path) in sharers.iter().zip(&sharers[1..]) {
                 launcher.say(&format!(
                     "warning: {} and {} are on one file system; they share its capacity and are not redundant",
                     other.display(),

@@ -19,6 +19,7 @@ LONG = [
     "docs/operating/full-cluster.md",
     "docs/operating/guards.md",
     "docs/operating/jobs.md",
+    "docs/operating/machine-room.md",
     "docs/operating/monitoring.md",
     "docs/operating/network.md",
     "docs/operating/planning.md",

@@ -23,8 +23,10 @@ mod applications;
 mod directories;
 mod discovery;
 mod growth;
+mod host_resources;
 mod idle;
 mod memory;
+mod mounts;
 mod restarts;
 
 const USER: &str = "operator";

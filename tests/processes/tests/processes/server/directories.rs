@@ -16,6 +16,7 @@ mod erasure;
 mod file_systems;
 mod loss;
 mod monitors;
+mod space;
 
 #[test]
 fn directories_may_move_and_the_first_may_be_lost() -> Result<()> {
