@@ -3,6 +3,7 @@
 import unittest
 
 from . import guides, tutorial
+from .markdown import blocks
 from .output import matches
 from .page import Command, PowerOff, Section, parse
 
@@ -37,6 +38,10 @@ class Pages(unittest.TestCase):
 
     def test_the_tutorial_needs_few_commands_and_no_internal_concepts(self) -> None:
         tutorial.check_brevity()
+
+    def test_the_readme_has_the_tested_commands_for_three_hosts(self) -> None:
+        shown = dict(blocks("README.md", "sh"))["A cluster of three hosts"]
+        self.assertIn(("Three hosts in three commands", shown), blocks("docs/operating/install.md", "sh"))
 
 
 class Runner(unittest.TestCase):

@@ -33,8 +33,6 @@ LONG = [
 ]
 
 NOT_RUN = {
-    "docs/concepts/placement.md": "builds and runs benchmarks",
-    "docs/concepts/reliability.md": "builds and runs tests",
     "docs/operating/csi.md": "needs a kubelet",
     "docs/operating/damage.md": "needs an object whose replicas are all lost",
     "docs/operating/gray-failures.md": "needs a slow disk, a hung disk and a wrong MTU",
@@ -43,7 +41,6 @@ NOT_RUN = {
     "docs/operating/minio.md": "needs Docker; hosts/compose.py runs it",
     "docs/operating/upgrading.md": "needs an earlier release",
     "docs/reference/commands.md": "waits for an OSD to be drained",
-    "docs/reference/performance.md": "builds and runs benchmarks",
     "docs/using/openstack.md": "needs OpenStack",
     "docs/using/proxmox.md": "needs Proxmox VE",
     "docs/using/python.md": "builds the wheel; python_package.rs runs the page's Python",
