@@ -10,7 +10,7 @@ from .reader import Reader
 from .scenes import SCENES
 
 # Each page starts on new hosts. Its `setup` comments, or its scene, create what its prose assumes.
-USUAL = ["README.md", "docs/start.md", "docs/using/file-system.md"]
+USUAL = ["README.md", "CONTRIBUTING.md", "docs/start.md", "docs/using/file-system.md"]
 LONG = [
     "docs/operating/add-a-host.md",
     "docs/operating/authentication.md",
@@ -26,7 +26,14 @@ LONG = [
     "docs/operating/racks.md",
     "docs/operating/time.md",
     "docs/operating/troubleshooting.md",
+    "docs/operating/two-hosts.md",
     "docs/operating/two-rooms.md",
+    "docs/server/disks.md",
+    "docs/server/public-bucket.md",
+    "docs/server/restore-a-file.md",
+    "docs/server/share-files.md",
+    "docs/server/space.md",
+    "docs/server/vm.md",
     "docs/using/block.md",
     "docs/using/nfs.md",
     *(page for page in SCENES if page != tutorial.PAGE),
@@ -41,6 +48,9 @@ NOT_RUN = {
     "docs/operating/minio.md": "needs Docker; hosts/compose.py runs it",
     "docs/operating/upgrading.md": "needs an earlier release",
     "docs/reference/commands.md": "waits for an OSD to be drained",
+    "docs/server/boot.md": "needs systemd; server_under_systemd.sh runs its command",
+    "docs/server/lost-disk.md": "step 5 of the tutorial runs its command",
+    "docs/server/uninstall.md": "needs systemd; server_under_systemd.sh runs its command",
     "docs/using/openstack.md": "needs OpenStack",
     "docs/using/proxmox.md": "needs Proxmox VE",
     "docs/using/python.md": "builds the wheel; python_package.rs runs the page's Python",

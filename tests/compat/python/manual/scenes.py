@@ -76,8 +76,6 @@ SCENES = {
             "ika backup schedule": "setup: aws s3 rb --force s3://photos-copy",
             "chown": "not run: needs systemd",
             "AWS_PROFILE=pruner": "not run: needs a second key of the other service",
-            "ika backup files": "setup: for name in big cat; do aws s3 cp cat.jpg s3://photos/2026/$name.jpg; done; "
-            "ika backup create offsite bucket:photos && aws s3 rm s3://photos/2026/cat.jpg",
         },
     ),
     "docs/operating/dashboard.md": Scene(
