@@ -46,6 +46,7 @@ NOT_RUN = {
     "docs/operating/https.md": "needs DNS names and certificates; hosts/applications.py runs its proxies",
     "docs/operating/kubernetes.md": "needs Kubernetes",
     "docs/operating/minio.md": "needs Docker; hosts/compose.py runs it",
+    "docs/operating/remotes.md": "needs systemd, and a second key of another service",
     "docs/operating/upgrading.md": "needs an earlier release",
     "docs/reference/commands.md": "waits for an OSD to be drained",
     "docs/server/boot.md": "needs systemd; server_under_systemd.sh runs its command",

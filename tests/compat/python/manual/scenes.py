@@ -74,8 +74,6 @@ SCENES = {
         {
             "ika backup verify": "setup: ika backup create offsite cluster image:vms/disk bucket:photos",
             "ika backup schedule": "setup: aws s3 rb --force s3://photos-copy",
-            "chown": "not run: needs systemd",
-            "AWS_PROFILE=pruner": "not run: needs a second key of the other service",
         },
     ),
     "docs/operating/dashboard.md": Scene(
