@@ -72,7 +72,7 @@ async fn images_move_with_their_snapshots() -> Result<()> {
         site.expect_content(&format!("{image}@b"), &b)?;
         site.expect_content(image, &head)?;
     }
-    ensure!(site.json("ls")? == json!(["backup", "copy", "piped", "source", "whole"]));
+    ensure!(site.json("ls")? == json!(["backup", "copy", "piped", "shared", "source", "still-shared", "whole"]));
     Ok(())
 }
 
