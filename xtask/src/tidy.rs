@@ -14,6 +14,7 @@ mod manifests;
 mod module_order;
 mod source_text;
 mod sources;
+mod word_limits;
 mod workspace;
 
 use std::{fmt, path::Path};
@@ -96,6 +97,7 @@ fn look(root: &Path) -> Result<Findings> {
     }
     documents::check(&workspace, &mut findings);
     links::check(&workspace, &mut findings);
+    word_limits::check(&workspace.root, &mut findings);
     Ok(findings)
 }
 

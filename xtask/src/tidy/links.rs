@@ -15,6 +15,7 @@ pub(super) fn check(workspace: &Workspace, findings: &mut Findings) {
     let root = &workspace.root;
     let top_pages = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"];
     let mut pages = top_pages.map(|name| root.join(name)).to_vec();
+    pages.extend(["tests/README.md", "tests/BENCHMARKS.md"].map(|name| root.join(name)));
     collect_pages(&root.join("docs"), &mut pages);
     for page in pages {
         let file = relative(root, &page);
@@ -57,7 +58,7 @@ fn check_target(target: &Path, anchor: Option<&str>, (file, line, link): (&str, 
     }
 }
 
-fn collect_pages(directory: &Path, pages: &mut Vec<PathBuf>) {
+pub(super) fn collect_pages(directory: &Path, pages: &mut Vec<PathBuf>) {
     for path in fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path()) {
         if path.is_dir() {
             collect_pages(&path, pages);
