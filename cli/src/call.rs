@@ -74,6 +74,9 @@ impl<'a> Call<'a> {
     async fn connect(&self) -> Result<&Cluster> {
         let connect = async || {
             let config = self.options.connection.load_config()?;
+            if self.row.is_some_and(|row| row.words == "status") {
+                self.options.connection.check_not_stopped(&config).await?;
+            }
             self.options.connection.connect_to(&config).await.map(|cluster| (config, cluster))
         };
         Ok(&self.connected.get_or_try_init(connect).await?.1)

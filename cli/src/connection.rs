@@ -22,6 +22,8 @@ use crate::{
 const HEADING: &str = "Connection options";
 /// How long a server that is started together with a command may take to show that it runs.
 const START_WAIT: Duration = Duration::from_secs(3);
+/// [`START_WAIT`] for `ika status`, which is how a user asks whether the server runs.
+const STATUS_START_WAIT: Duration = Duration::from_millis(500);
 
 /// Says why the monitors of a configuration cannot reply, if this host knows that.
 pub type StopCheck = fn(&Config) -> Option<String>;
@@ -91,6 +93,15 @@ impl Connection {
     /// Connects. Without a quorum it fails after `--timeout`, or else after a minute, or once the server is found stopped.
     pub async fn connect(&self) -> Result<Cluster> {
         self.connect_to(&self.load_config()?).await
+    }
+
+    /// Fails almost at once if the server is stopped, unless `--timeout` asks to wait.
+    pub(crate) async fn check_not_stopped(&self, config: &Config) -> Result<()> {
+        let reason = || STOP_CHECK.get().filter(|_| self.timeout.is_none()).and_then(|check| check(config));
+        if reason().is_some() {
+            platform::pause(STATUS_START_WAIT).await;
+        }
+        reason().map_or(Ok(()), |reason| Err(Error::retry(reason)))
     }
 
     pub(crate) async fn connect_to(&self, config: &Config) -> Result<Cluster> {

@@ -22,6 +22,7 @@ use arguments::ImageCommand;
 pub(crate) use arguments::{ImageArguments, with_named_arguments};
 use client::{Error, Result};
 use devices::DeviceCommand;
+pub(crate) use inspect::used_bytes;
 use session::Session;
 use tokio::signal::unix::{SignalKind, signal};
 

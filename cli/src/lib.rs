@@ -34,6 +34,8 @@ mod dashboard;
 mod files;
 mod fs;
 mod image;
+#[doc(hidden)]
+pub mod inventory;
 mod latency;
 mod monitor;
 mod object;

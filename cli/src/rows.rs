@@ -15,7 +15,7 @@ use crate::{
     Effect::{self, Changes, Reads},
     Runner,
     call::Call,
-    cluster_file, config, daemon, fs, monitor, placement_group as pg, protection_goal,
+    cluster_file, config, daemon, fs, inventory, monitor, placement_group as pg, protection_goal,
 };
 
 type Outcome<'a> = LocalBoxFuture<'a, Result<ExitCode>>;
@@ -80,6 +80,8 @@ const OTHERS: &[Row] = &[
     own(KEY_COMMANDS[1].0, "", Changes, KEY_COMMANDS[1].1, |call| boxed(monitor::auth::rotate_cluster_key(call))),
     own("watch", "", Reads, "Show a summary of the cluster, then follow the cluster log; same as `ika -w`",
         |call| boxed(monitor::watch(call))).or(&["-w", "--watch"]),
+    own("du", "", Reads, "Show the space that each bucket, image and volume uses, before replication",
+        |call| boxed(inventory::show_usage(call))),
     own("daemon", "", Changes,
         "Query a local daemon through its admin socket: `daemon osd.0 ops`, `daemon osd.0 help`, …",
         |call| boxed(async { daemon::carry_out(call) })),

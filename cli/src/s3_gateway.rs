@@ -4,6 +4,7 @@ mod access;
 mod check;
 mod keys;
 mod migration;
+mod public;
 mod replication;
 mod trace;
 
@@ -58,6 +59,9 @@ pub(crate) async fn carry_out(cluster: Cluster, arguments: S3Arguments, console:
         S3Command::Storage(command) => crate::s3_storage::run(&s3, &cluster, command, console).await,
         S3Command::Bucket(S3BucketCommand::RmPolicy { bucket }) => {
             s3.remove_bucket_policy(&bucket).await.map(|()| console.remark(&format!("removed the policy of {bucket}")))
+        }
+        S3Command::Bucket(S3BucketCommand::Public { bucket, prefix, off }) => {
+            public::set(&s3, &bucket, (!off).then(|| prefix.unwrap_or_default()), console).await
         }
         S3Command::Bucket(S3BucketCommand::Chown { bucket, user }) => {
             s3.set_bucket_owner(&bucket, &user).await.map(|()| console.remark(&format!("{bucket} belongs to {user}")))

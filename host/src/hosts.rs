@@ -40,7 +40,7 @@ pub use crate::{
             drain_and_remove_host, drain_host, enter_maintenance, exit_maintenance, remove_host, undrain_host,
         },
         options::{daemon_options, restart_daemons, set_daemon_options},
-        server::{Server, ServerAddresses, ServerOptions, install_server, uninstall_server},
+        server::{Server, ServerAddresses, ServerOptions, delete_server, install_server, uninstall_server},
         setup::{HostOptions, SetUp, Supervisor, init, is_managed, is_managed_join, join},
         upgrade::{
             UpgradeStatus, resume_directory_upgrade, set_upgrade_paused, upgrade, upgrade_directory, upgrade_status,
@@ -51,4 +51,5 @@ pub use crate::{
         folder::when_unlocked,
         mode::{FloatingAddress, HostRole, HostState},
     },
+    system::port::KeptPort,
 };

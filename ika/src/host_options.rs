@@ -114,13 +114,17 @@ pub async fn run(verb: &OptionsVerb, data: &Path, console: Console, progress: Pr
     Ok(console.show(|| format!("Changed the options of {}.{note}", change.target), || value)?)
 }
 
+/// Each option with its value.
+pub fn split_options(words: &[String]) -> impl Iterator<Item = &[String]> {
+    words.chunk_by(|_, next| !next.starts_with("--"))
+}
+
 /// The `former` options that `new` does not name: those that stay, and those that end. TLS stays unless a proxy takes it
 /// over, so that an unrelated option never exposes a daemon.
 fn omitted(former: &[String], new: &[String]) -> (Vec<String>, Vec<String>) {
     let has = |name: &str| new.iter().any(|word| word.split('=').next() == Some(name));
     let keeps_tls = !has("--tls-cert") && !has("--behind-proxy");
-    let options = former.chunk_by(|_, next| !next.starts_with("--"));
-    let options = options.filter(|option| !option[0].split('=').next().is_some_and(has));
+    let options = split_options(former).filter(|option| !option[0].split('=').next().is_some_and(has));
     let (kept, dropped): (Vec<_>, Vec<_>) = options.partition(|option| keeps_tls && option[0].starts_with("--tls-"));
     (kept.concat(), dropped.concat())
 }

@@ -6,6 +6,7 @@
 mod arguments;
 mod commands;
 mod compat;
+mod completion;
 #[cfg(target_arch = "x86_64")]
 mod cpu;
 mod crash_reports;
@@ -21,6 +22,7 @@ mod host_setup;
 mod local_cluster;
 mod manual;
 mod nfs_share;
+mod port_handover;
 mod server;
 mod simulator;
 mod stopped_store;
@@ -52,6 +54,10 @@ fn main() -> ExitCode {
     let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
     let line = CommandLine::resolve(&commands::tree(), &arguments);
     cli::set_stop_check(discovery::stopped_server);
+    if arguments.get(1).is_some_and(|word| word == completion::REQUEST) {
+        cli::set_config_fallback(|missing| discovery::find(missing, false));
+        return completion::print_names(&texts(&arguments[2..]));
+    }
     cli::set_config_fallback(match line.effect {
         Effect::Reads | Effect::Creates => |missing| discovery::find(missing, false),
         Effect::Changes => |missing| discovery::find(missing, true),

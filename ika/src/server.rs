@@ -1,6 +1,8 @@
 //! `ika server`: signals, the order of the start, and output.
 
 mod bucket_directories;
+mod early_port;
+mod https;
 mod init_process;
 mod minio_variables;
 mod peering;
@@ -14,7 +16,7 @@ use std::{collections::BTreeSet, ffi::OsString, net::SocketAddr, pin::pin, proce
 
 use anyhow::{Context, Result};
 use client::Cluster;
-use local::hosts::{Server, ServerOptions, daemon_options, install_server, uninstall_server};
+use local::hosts::{Server, ServerOptions, daemon_options, delete_server, install_server, uninstall_server};
 use s3::Administration;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -28,6 +30,8 @@ use crate::{
     host_options::{has_option, scheme_of},
     local_cluster::{export_line, own_program, print, row, say},
 };
+use early_port::EarlyPort;
+use https::Https;
 use provisioning::Pending;
 use restore::Restore;
 use settings::Settings;
@@ -73,7 +77,11 @@ fn change_unit(arguments: &arguments::server::Server) -> Result<()> {
     let mut options = ServerOptions::new(arguments.directories.clone(), own_program()?);
     options.db_directories.clone_from(&arguments.db_dir);
     let lines = current_thread()?.block_on(async {
-        if arguments.install { install_server(&options).await } else { uninstall_server(&options).await }
+        match (arguments.install, arguments.delete_data) {
+            (true, _) => install_server(&options).await,
+            (false, true) => delete_server(&options).await,
+            (false, false) => uninstall_server(&options).await,
+        }
     })?;
     print(&(lines.join("\n") + "\n"))
 }
@@ -112,10 +120,15 @@ fn serve(arguments: &arguments::server::Server) -> Result<()> {
 
 /// Returns when the daemons must move to another address.
 async fn start_and_supervise(server: &Server, settings: &Settings, restore: Option<&Restore>) -> Result<()> {
+    // The start reports a port that is in use, or stops the gateway of the previous run that has it.
+    let early_port = open_early_port(server, settings)
+        .inspect_err(|error| tracing::debug!("the S3 port opens only with the gateway: {error:#}"))
+        .unwrap_or_default();
     server.start_storage(&mut say).await?;
     if server.is_first_start()? {
         settings.daemon_options.store(server.directory())?;
     }
+    settings.https.as_ref().map_or(Ok(()), |https| https.store(server.directory()))?;
     settings.daemon_options.warnings(&daemon_options(server.directory())?).iter().for_each(|warning| say(warning));
     let restore = match restore {
         Some(restore) => restore.begin(server).await?.then_some(restore),
@@ -150,7 +163,10 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         if is_first_start || restore.is_some() {
             peering::wait_for_reports(server).await;
         }
-        announce(server, settings.is_quiet).await?;
+        announce(server, early_port.as_ref(), settings.is_quiet).await?;
+        // Only a server without a gateway still has the port.
+        platform::pause(early_port::LINGER).await;
+        drop(early_port);
         std::future::pending().await
     };
     server.agent().set_certificate_loader(crate::host_options::load_certificate);
@@ -159,6 +175,15 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         never = mgr_services::serve_disk_requests_with(server.agent()) => match never {},
         failed = finish => failed,
     }
+}
+
+fn open_early_port(server: &Server, settings: &Settings) -> Result<Option<EarlyPort>> {
+    let Some(address) = server.gateway_address()? else { return Ok(None) };
+    let certificate = match &settings.https {
+        Some(https) => https.load()?,
+        None => Https::stored(server)?.load()?,
+    };
+    EarlyPort::open(address, certificate).map(Some)
 }
 
 /// Lets the gateway's own key use the pools of storage classes. A converted cluster may have set them without the tag.
@@ -175,16 +200,22 @@ async fn tag_class_pools(admin: &Cluster, s3: &Administration) -> Result<()> {
 }
 
 /// Prints the addresses once the gateway and the dashboard reply.
-async fn announce(server: &Server, is_quiet: bool) -> Result<()> {
+async fn announce(server: &Server, early_port: Option<&EarlyPort>, is_quiet: bool) -> Result<()> {
     let (addresses, directory) = (server.addresses()?, server.directory());
     let heading = format!("The server {} is ready.\n", addresses.host);
     let mut text = heading.clone();
     for (name, role, address) in [("s3", "s3", addresses.s3), ("dashboard", "mgr", addresses.dashboard)] {
         let Some(port) = address.map(|address| address.port()) else { continue };
         let reachable = SocketAddr::new(addresses.listen, port);
-        if tokio::time::timeout(PATIENCE, wait_for_reply(reachable)).await.is_err() {
-            say(&format!("{role} does not reply yet; see `ika status` and {}", directory.join("log").display()));
+        let replied = async || {
+            if let Some(port) = early_port.filter(|_| role == "s3") {
+                port.passed_on().await;
+            }
             wait_for_reply(reachable).await;
+        };
+        if tokio::time::timeout(PATIENCE, replied()).await.is_err() {
+            say(&format!("{role} does not reply yet; see `ika status` and {}", directory.join("log").display()));
+            replied().await;
         }
         if role == "mgr" && tokio::time::timeout(ACTIVATION_WAIT_MAX, wait_for_active_manager(reachable)).await.is_err()
         {

@@ -168,6 +168,18 @@ pub enum BackupVerb {
         /// List only this file or directory of a volume, or this key or prefix/ of a bucket
         path: Option<String>,
     },
+    /// Write one file or object of a backup to a new local file; an object under a customer key stays encrypted
+    #[command(effect = Reads)]
+    Get {
+        #[command(flatten)]
+        place: Place,
+        /// The id of a backup, or a source for its newest backup
+        backup: String,
+        /// The file's path in a volume, or the object's key, as `backup files` shows it
+        path: String,
+        /// The new file
+        file: PathBuf,
+    },
     /// Show the schedules with their last verification, and the newest backup of each source
     #[command(effect = Reads)]
     Status,

@@ -53,6 +53,10 @@ pub(crate) async fn run(call: &Invocation<'_>, verb: &BackupVerb) -> Result<()> 
             let path = path.as_deref().unwrap_or_default();
             reading(call, &repository, files::list(call, place, &repository, backup, path)).await
         }
+        BackupVerb::Get { place, backup, path, file } => {
+            let repository = place.open(call).await?;
+            reading(call, &repository, files::get(call, place, &repository, backup, path, file)).await
+        }
         BackupVerb::Status => coverage::show(call).await,
         BackupVerb::Resume => restore_all::resume(call).await,
         BackupVerb::Verify { place, backups, quick } => {

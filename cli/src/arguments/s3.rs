@@ -229,6 +229,7 @@ pub(crate) enum S3BucketCommand {
         /// The bucket's name
         bucket: String,
         /// The owner
+        #[arg(default_value = "root")]
         user: String,
     },
     /// Remove an empty bucket, with the permissions of a user
@@ -236,10 +237,22 @@ pub(crate) enum S3BucketCommand {
         /// The bucket's name
         bucket: String,
         /// The owner, or another user that may delete the bucket
+        #[arg(default_value = "root")]
         user: String,
         /// Succeed if the bucket does not exist
         #[arg(long)]
         if_exists: bool,
+    },
+    /// Let anyone download a bucket's objects without a key; listing and uploading still need one
+    Public {
+        /// The bucket's name
+        bucket: String,
+        /// Publish only the objects whose keys begin with this text, such as site/
+        #[arg(long, value_name = "TEXT", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        prefix: Option<String>,
+        /// Make the bucket private again
+        #[arg(long, conflicts_with = "prefix")]
+        off: bool,
     },
     /// Give a bucket and its owner's objects to another user
     Chown {

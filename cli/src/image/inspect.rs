@@ -9,6 +9,7 @@ use super::session::{Session, timestamp};
 use crate::{
     Declare,
     Effect::Reads,
+    console::Console,
     figures::{
         Side::{Left, Right},
         bytes, listing,
@@ -128,7 +129,7 @@ pub(super) async fn run(session: &Session, command: InspectCommand) -> Result<()
 
 /// Visits every image, one at a time. An image that is being created or removed is left out with a remark.
 async fn for_each_image(
-    session: &Session,
+    console: Console,
     images: &Images,
     mut visit: impl AsyncFnMut(&Image) -> Result<()>,
 ) -> Result<()> {
@@ -136,7 +137,7 @@ async fn for_each_image(
         match images.open(&entry.name, &OpenOptions::read_only()).await {
             Ok(image) => visit(&image).await.and(image.close().await)?,
             Err(error) if error.kind == ErrorKind::NotFound || error.code() == Some(ErrorCode::Busy) => {
-                session.console.remark(&format!("ika: skipped image `{}`: {error}", entry.name));
+                console.remark(&format!("ika: skipped image `{}`: {error}", entry.name));
             }
             Err(error) => return Err(error),
         }
@@ -157,7 +158,7 @@ async fn list_long(session: &Session, images: &Images) -> Result<()> {
         }
         values.push(value);
     };
-    for_each_image(session, images, async |image| {
+    for_each_image(session.console, images, async |image| {
         let (name, info, is_locked) = (&image.spec().image, image.info().await?, image.lock_owner().await?.is_some());
         let mut value = json!({ "image": name, "id": info.id });
         if is_locked {
@@ -256,6 +257,18 @@ async fn usage(image: &Image, exact: bool) -> Result<Vec<Usage>> {
     Ok(usages)
 }
 
+/// The name of each image, and the bytes of its objects with those of its snapshots.
+pub(crate) async fn used_bytes(images: &Images, console: Console) -> Result<Vec<(String, u64)>> {
+    let mut all = Vec::new();
+    let add = async |image: &Image| {
+        let used = usage(image, false).await?.iter().fold(0u64, |sum, usage| sum.saturating_add(usage.used));
+        all.push((image.spec().image.clone(), used));
+        Ok(())
+    };
+    for_each_image(console, images, add).await?;
+    Ok(all)
+}
+
 async fn disk_usage(session: &Session, named: Option<&str>, exact: bool) -> Result<()> {
     let mut usages = Vec::new();
     if let Some(named) = named {
@@ -269,7 +282,7 @@ async fn disk_usage(session: &Session, named: Option<&str>, exact: bool) -> Resu
         }
     } else {
         let add = async |image: &Image| usage(image, exact).await.map(|found| usages.extend(found));
-        for_each_image(session, &session.pool(None).await?, add).await?;
+        for_each_image(session.console, &session.pool(None).await?, add).await?;
     }
     let total_used = usages.iter().fold(0u64, |sum, usage| sum.saturating_add(usage.used));
     let live = usages.iter().filter(|usage| usage.snapshot.is_none() || usages.len() == 1);

@@ -19,53 +19,47 @@ mod monitor_damage;
 mod monitors;
 mod mounts;
 mod outlook;
+mod removal;
 mod small_files;
+mod start;
 
 use std::{
-    collections::BTreeSet,
-    fs::{self, File},
+    fs::File,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, ClusterKey, Config};
-use nix::sys::signal::Signal;
-use platform::{hangs::in_directory, random_bytes};
-use types::{ClusterId, Uuid};
+use client::Cluster;
+use lifecycle::server::Flags;
+use platform::hangs::in_directory;
 
-use super::{addresses::check_not_a_clone, setup::check_host_name};
+use super::setup::check_host_name;
 use crate::{
     agent::{
         cluster_key::follow_rotations,
-        duties::{Agent, lock_agent},
+        duties::Agent,
         roles::{add_role, apply_services},
         standby::stand_by,
         supervisor::Restarts,
     },
     daemons::{
         keepalived::Keepalived,
-        launch::{Launcher, Progress, READY_TIMEOUT},
-        osds::locate_all,
-        stop::{Marker, clear_stopped, running_daemons, stop_children, stop_or_kill, stop_selected},
+        launch::{Progress, READY_TIMEOUT},
+        stop::{Marker, clear_stopped, running_daemons, stop_children, stop_or_kill},
     },
     directory::{
-        added_osds::{GROWING, GROWING_BYTES_MIN},
-        folder::{DEFAULT_ROLES, Folder, Listeners, Topology, block_until_unlocked, managed, when_unlocked},
+        added_osds::GROWING_BYTES_MIN,
+        folder::{Folder, Listeners, block_until_unlocked, managed},
         mode::{HostRole, HostState, Managed, Mode},
-        ownership::{check_address_unserved, check_owner},
-        plan::{Daemon, Role, daemons, service, unlisted_agent},
+        plan::{Daemon, service},
     },
-    startup::{
-        bootstrap::FIRST_MONITOR,
-        sequence::{Quorum, is_only_monitor, start_monitors, start_osds},
-    },
-    system::{
-        devices::Survey, memory::HostMemory, monitor_commands::connect, process::RunningProcess, space::check_room,
-    },
+    startup::sequence::is_only_monitor,
+    system::{monitor_commands::connect, process::RunningProcess, space::check_room},
 };
 pub use boot_unit::{install_server, uninstall_server};
-use directories::{Directories, MainState, WITHOUT_DIRECTORY};
+use directories::{Directories, MainState};
+pub use removal::delete_server;
 
 /// The options of `ika server`. `None` keeps the stored value, or selects the default for a new server.
 #[derive(Debug, Clone)]
@@ -126,6 +120,10 @@ impl ServerOptions {
             db_directories: Vec::new(),
         }
     }
+
+    fn flags(&self) -> Flags {
+        Flags { degraded: self.degraded, accept_loss: self.accept_loss, no_create: self.no_create }
+    }
 }
 
 /// Where a server listens.
@@ -148,7 +146,7 @@ pub struct ServerAddresses {
 #[derive(Debug)]
 pub struct Server {
     options: ServerOptions,
-    directories: Directories,
+    directory: PathBuf,
     agent: Agent,
     _lock: File,
 }
@@ -187,37 +185,9 @@ impl Server {
 
     /// Checks and locks the directories.
     pub async fn open(options: ServerOptions) -> Result<Self> {
-        directories::check_responding(&options)?;
-        small_files::restore(&options.directories);
-        let directories = Directories::inspect(&options)?;
-        db_directories::check(&directories, &options)?;
-        let main = &directories.main;
-        match directories.state {
-            MainState::New => check_new(&directories, &options)?,
-            MainState::Present => {
-                let folder = Folder::snapshot(main)?;
-                check_owner(&folder)?;
-                check_existing(&folder, &options)?;
-                // The agent of `ika up` has the lock that the conversion needs.
-                if let Some(agent) = unlisted_agent(&folder) {
-                    stop_selected(&folder, |name| name == agent.name).await?;
-                }
-            }
-            MainState::Lost => {
-                let former = loss::find_copy(&directories, &options)?.preview();
-                check_existing(&former, &options)?;
-                directories.check_against(&former, &options)?;
-            }
-        }
-        fs::create_dir_all(main).with_context(|| format!("create directory {}", main.display()))?;
-        let lock = lock_agent(main).await?;
-        // Another server may have set the directories up in the meantime.
-        let directories = Directories::inspect(&options)?;
-        if directories.state == MainState::Lost {
-            loss::find_copy(&directories, &options)?.restore(&directories.main)?;
-        }
-        let agent = Agent::new(&directories.main, &options.program);
-        Ok(Self { options, directories, agent, _lock: lock })
+        let (directory, lock) = start::lock(&options).await?;
+        let agent = Agent::new(&directory, &options.program);
+        Ok(Self { options, directory, agent, _lock: lock })
     }
 
     /// The agent that [`Self::supervise`] runs.
@@ -227,125 +197,26 @@ impl Server {
 
     /// The cluster directory.
     pub fn directory(&self) -> &Path {
-        &self.directories.main
+        &self.directory
     }
 
     /// Creates what is missing, and starts the monitor and the OSDs.
     pub async fn start_storage(&self, progress: Progress<'_>) -> Result<()> {
-        let mut launcher = Launcher::new(&self.options.program, progress);
-        if let Err(error) = HostMemory::of_process().check_server(self.directories.all().count()) {
-            launcher.say(&format!("warning: {error}"));
-        }
-        let mut folder = self.prepare(&mut launcher).await?;
-        if !managed(&folder)?.state.runs_daemons() {
-            // The agent needs its key to learn that the maintenance has ended.
-            loss::restore_keys(&mut folder, &mut launcher).await?;
-            launcher.say("this host is in maintenance; its daemons start after `ika host maintenance exit`");
-            return Ok(());
-        }
-        // A host of a larger cluster keeps running, so that it can form a quorum with hosts that start later.
-        let is_alone = is_only_monitor(&folder);
-        if folder.is_founded() {
-            if is_alone {
-                monitors::recover(&mut folder, &self.options, &mut launcher).await?;
-            }
-        } else {
-            folder.set_managed(Managed { services: BTreeSet::new(), ..managed(&folder)? })?;
-        }
-        let osds = folder.osd_count();
-        start_monitors(&mut folder, &mut launcher, osds).await?;
-        if is_alone {
-            monitor_damage::replace_if_damaged(&mut folder, &mut launcher, &self.options).await?;
-        }
-        Box::pin(db_directories::assign_new_osds(&mut folder, &self.options, &mut launcher)).await?;
-        if is_alone {
-            Box::pin(monitors::complete(&mut folder, &mut launcher)).await?;
-        }
-        loss::restore_keys(&mut folder, &mut launcher).await?;
-        let locations = locate_all(&folder, &mut Survey::new(&self.options.program), &[]).await?;
-        if is_alone {
-            Box::pin(boot_order::start_in_order(&mut folder, &mut launcher, &locations, &self.options)).await?;
-        }
-        if let Some(cluster) = start_osds(&mut folder, &mut launcher, &locations, Quorum::Unattended).await? {
-            loss::warn_of_too_few_osds(&folder, &cluster, &mut launcher);
-        }
-        full_disks::warn(&folder, &mut launcher);
-        match full_disks::check_others(&folder, &launcher.report) {
-            Err(error) if is_alone && !self.options.degraded => {
-                bail!("{error}; --degraded starts the server all the same")
-            }
-            Err(error) => launcher.say(&format!("warning: {error}")),
-            Ok(()) => {}
-        }
-        Ok(())
+        start::start_storage(&self.directory, &self.options, progress).await
     }
 
-    /// Brings `ika.toml` in line with the options, the directories and the host's addresses. No daemon runs afterwards.
-    async fn prepare(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
-        let options = &self.options;
-        let existing = when_unlocked(self.directory(), || Folder::open_if_made(self.directory())).await?;
-        let mut folder = existing.map_or_else(|| self.create(launcher), Ok)?;
-        for name in ["run", "log"] {
-            fs::create_dir_all(folder.path().join(name)).with_context(|| format!("create the directory `{name}`"))?;
+    /// Where the gateway will listen. `None` if this start may run none, or if a floating address relies on its port.
+    #[doc(hidden)]
+    pub fn gateway_address(&self) -> Result<Option<SocketAddr>> {
+        let folder = self.directory.join("ika.toml").exists().then(|| Folder::snapshot(&self.directory)).transpose()?;
+        if let Some(folder) = &folder {
+            let Some(host) = folder.managed() else { return Ok(None) };
+            let has_gateway = host.services.contains(&HostRole::S3) || self.is_first_start()?;
+            if !has_gateway || !host.state.runs_daemons() || host.floating_address.is_some() {
+                return Ok(None);
+            }
         }
-        platform::private_file::restrict(&folder.path().join("log"));
-        let mut directories = Directories::inspect(options)?;
-        directories.absorb_own_osd(&mut folder)?;
-        directories.check_against(&folder, options)?;
-        directories.omit_mount_points(&folder, options)?;
-        // Before the next change of `ika.toml`, which is copied to each attached directory.
-        directories.detach_others(&mut folder)?;
-        let stuck = stop_previous_run(&folder, options, launcher).await?;
-        if folder.managed().is_none() {
-            conversion::convert(&mut folder, launcher, &new_host_name(options)?).await?;
-        }
-        RunningProcess::record(i32::try_from(std::process::id())?, &folder.run_path(&Daemon::agent().name))?;
-        daemons(&folder).iter().try_for_each(|daemon| clear_stopped(&folder, &daemon.name))?;
-
-        let (listeners, before) = (Listeners::choose(Some(&folder), options)?, folder.topology().listen);
-        let roles = managed(&folder)?.roles;
-        let free = listeners.check_free(|role| roles.as_ref().is_none_or(|roles| roles.contains(&role)));
-        if let (Err(error), Some((daemon, process))) = (&free, stuck.last()) {
-            bail!("{error:#}; {}", process.describe_stuck(&daemon.name));
-        }
-        free?;
-        // A monitor may be stuck in writing a backup. Its store has a lock, which refuses a second process if it is open.
-        for (monitor, process) in stuck.iter().filter(|(daemon, _)| daemon.role == Role::Mon) {
-            process.forget(&folder.run_path(&monitor.name))?;
-        }
-        check_original_stopped(&folder, listeners.monitor).await?;
-        if listeners.monitor.ip() != before {
-            launcher.say(&format!("moving the daemons from {before} to {}", listeners.monitor.ip()));
-        }
-        monitors::check_ports(&folder, options)?;
-        folder.set_listeners(&listeners)?;
-        loss::note_lost_osds(&mut folder, &directories, options, launcher)?;
-        outlook::of_new_directories(&directories, Some(&folder))?.iter().for_each(|line| launcher.say(line));
-        directories.record(&mut folder, launcher)?;
-        db_directories::attach(&folder, options, launcher)?;
-        monitors::prepare(&mut folder, options, launcher)?;
-        Ok(folder)
-    }
-
-    fn create(&self, launcher: &mut Launcher<'_>) -> Result<Folder> {
-        if self.options.restores {
-            launcher.say(&format!("creating a new server in {} for the restore", self.directory().display()));
-        } else {
-            launcher.say(&format!(
-                "NOTE: creating a new, empty server in {}. If you expected data there, stop it and check the mounts; \
-                 --no-create forbids this",
-                self.directory().display()
-            ));
-        }
-        let Listeners { monitor, s3, dashboard } = Listeners::choose(None, &self.options)?;
-        let topology =
-            Topology { s3: Some(s3), dashboard: Some(dashboard), ..Topology::of_host(monitor.ip(), GROWING) };
-        let cluster = ClusterId(Uuid::from_random(random_bytes()?));
-        let config = Config::new(cluster, ClusterKey(random_bytes()?), vec![monitor]);
-        let mode = Mode::new_managed(&new_host_name(&self.options)?, new_managed(monitor.port(), Vec::new()));
-        fs::write(self.directory().join(DEFAULT_ROLES), "").with_context(|| format!("write {DEFAULT_ROLES}"))?;
-        let mut folder = Folder::make_host(self.directory(), config, mode, topology, Some((FIRST_MONITOR, monitor)))?;
-        folder.change_disk_monitors(|record| record.wanted = true).map(|()| folder)
+        Ok(Some(Listeners::choose(folder.as_ref(), &self.options)?.s3))
     }
 
     /// Whether the server has never started its gateway.
@@ -456,20 +327,6 @@ fn new_host_name(options: &ServerOptions) -> Result<String> {
     }
 }
 
-fn check_new(directories: &Directories, options: &ServerOptions) -> Result<()> {
-    let main = directories.main.display();
-    ensure!(!options.no_create, "{main} holds no server, and --no-create is given; is it mounted?");
-    ensure!(
-        !options.accept_loss,
-        "no directory holds a server, so --accept-loss has nothing to continue from; check the mounts, or use --restore"
-    );
-    directories.all().try_for_each(mounts::check_mounted)?;
-    HostMemory::of_process().check_server(directories.all().count())?;
-    new_host_name(options)?;
-    Listeners::choose(None, options)?.check_free(|_| true)?;
-    directories.all().try_for_each(|path| check_room(path, GROWING_BYTES_MIN))
-}
-
 fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
     let path = folder.path().display();
     let (host, managed) = match folder.mode() {
@@ -493,14 +350,6 @@ fn check_existing(folder: &Folder, options: &ServerOptions) -> Result<()> {
     }
 }
 
-/// Refuses a new address for a copy of a server or host that is still running.
-async fn check_original_stopped(folder: &Folder, wanted: SocketAddr) -> Result<()> {
-    let Some((_, former)) = folder.monitors().next().filter(|_| is_only_monitor(folder)) else {
-        return check_not_a_clone(folder, wanted.ip()).await;
-    };
-    if former == wanted { Ok(()) } else { check_address_unserved(folder, former).await }
-}
-
 /// Returns the daemons that are stuck in I/O.
 async fn stop_daemons(folder: &Folder) -> Result<Vec<(Daemon, RunningProcess)>> {
     // Such daemons remain if the cluster directory has been out of service.
@@ -512,35 +361,5 @@ async fn stop_daemons(folder: &Folder) -> Result<Vec<(Daemon, RunningProcess)>> 
     for folder in folder.standby().filter(has_daemons).iter().chain([folder]) {
         stuck.extend(stop_or_kill(folder, |name| name != Daemon::agent().name).await?);
     }
-    Ok(stuck)
-}
-
-/// Stops the daemons that a previous server has left. Returns those that are stuck in I/O, and refuses a stuck OSD whose
-/// directory is to be used.
-async fn stop_previous_run(
-    folder: &Folder,
-    options: &ServerOptions,
-    launcher: &mut Launcher<'_>,
-) -> Result<Vec<(Daemon, RunningProcess)>> {
-    let mut running = running_daemons(folder.path());
-    running.remove(&Daemon::agent().name);
-    if running.is_empty() {
-        return Ok(Vec::new());
-    }
-    launcher.say("stopping the daemons of the previous run");
-    let is_left_out = |daemon: &Daemon| daemon.osd_id().is_some_and(|osd| folder.detached_directory(osd).is_some());
-    // The store of an OSD that is given up needs no clean shutdown.
-    for daemon in daemons(folder).into_iter().filter(|daemon| options.accept_loss && is_left_out(daemon)) {
-        running.get(&daemon.name).map_or(Ok(()), |process| process.signal(Signal::SIGKILL))?;
-    }
-    let stuck = stop_daemons(folder).await?;
-    for (daemon, process) in &stuck {
-        let cause = process.describe_stuck(&daemon.name);
-        if let Some(osd) = daemon.osd_id().filter(|_| !is_left_out(daemon)) {
-            bail!("{cause}; to start without it, omit {} and {WITHOUT_DIRECTORY}", folder.osd_directory(osd).display());
-        }
-        launcher.say(&format!("warning: {cause}"));
-    }
-    launcher.say("stopped the daemons of the previous run");
     Ok(stuck)
 }

@@ -48,8 +48,32 @@ fn next_port() -> Result<u16> {
     Ok(*last.insert(PORTS.start + offset % (PORTS.end - PORTS.start)))
 }
 
+/// The addresses of the [`KeptPort`]s.
+static KEPT: Mutex<Vec<SocketAddr>> = Mutex::new(Vec::new());
+
+/// Says that this process listens on an address only until a daemon takes the socket over, so the address counts as free.
+#[derive(Debug)]
+#[doc(hidden)]
+pub struct KeptPort(SocketAddr);
+
+impl KeptPort {
+    pub fn new(address: SocketAddr) -> Self {
+        KEPT.lock().unwrap_or_else(PoisonError::into_inner).push(address);
+        Self(address)
+    }
+}
+
+impl Drop for KeptPort {
+    fn drop(&mut self) {
+        KEPT.lock().unwrap_or_else(PoisonError::into_inner).retain(|address| *address != self.0);
+    }
+}
+
 /// Refuses an address that cannot be bound.
 pub(crate) fn check_free(address: SocketAddr) -> Result<()> {
+    if KEPT.lock().unwrap_or_else(PoisonError::into_inner).contains(&address) {
+        return Ok(());
+    }
     match TcpListener::bind(address) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == ErrorKind::AddrInUse => {

@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use clap::Args;
 
 /// The options that the server stores, or that are for one start.
-const NOT_IN_A_UNIT: [&str; 17] = [
+const NOT_IN_A_UNIT: [&str; 18] = [
     "s3_port",
     "dashboard_port",
     "mon_port",
     "listen",
+    "tls_cert",
     "host",
     "monitors",
     "degraded",
@@ -50,6 +51,12 @@ pub struct Server {
     /// Listen only on this IP address or DNS name; 0.0.0.0 means all IPv4 addresses, and :: all [default: ::, or as before]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
+    /// Serve S3 and the dashboard over HTTPS with this PEM certificate chain; `none` for HTTP [default: as before]
+    #[arg(long, value_name = "FILE")]
+    pub tls_cert: Option<PathBuf>,
+    /// PEM private key of the certificate [default: the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    pub tls_key: Option<PathBuf>,
     /// Name of a new server in the CRUSH hierarchy [default: the hostname at the first start]
     #[arg(long, value_name = "NAME")]
     pub host: Option<String>,
@@ -74,9 +81,15 @@ pub struct Server {
     /// Make this existing server start at boot with a systemd unit, and start it; other options keep their stored values
     #[arg(long, conflicts_with_all = NOT_IN_A_UNIT, conflicts_with = "uninstall")]
     pub install: bool,
-    /// Stop and remove the unit of --install; the data stays
-    #[arg(long, conflicts_with_all = NOT_IN_A_UNIT, conflicts_with = "db_dir")]
+    /// Stop and remove the unit of --install; the data stays without --delete-data
+    #[arg(long, conflicts_with_all = NOT_IN_A_UNIT)]
     pub uninstall: bool,
+    /// With --uninstall, also delete all of the server's data; this cannot be undone
+    #[arg(long, requires_all = ["uninstall", "yes_i_really_mean_it"], conflicts_with_all = NOT_IN_A_UNIT, conflicts_with = "install")]
+    pub delete_data: bool,
+    /// Confirm --delete-data
+    #[arg(long, requires = "delete_data")]
+    pub yes_i_really_mean_it: bool,
     /// Fill a new server from the newest backup of `all` in this directory or s3:URL; later starts restore nothing
     #[arg(long, value_name = "LOCATION", requires = "passphrase_file", conflicts_with = "convert")]
     pub restore: Option<String>,

@@ -4,7 +4,7 @@ use anyhow::{Context, Result};
 use client::Cluster;
 
 use super::{Admin, announce_ready, load_config, multi_thread, serve_tells, shutdown_signal, start_log};
-use crate::arguments::s3::S3Verb;
+use crate::{arguments::s3::S3Verb, port_handover::Claim};
 
 /// Runs an S3 gateway.
 pub fn execute(S3Verb::Run(options): &S3Verb) -> Result<()> {
@@ -32,8 +32,10 @@ pub fn execute(S3Verb::Run(options): &S3Verb) -> Result<()> {
     }
     multi_thread()?.block_on(async {
         let shutdown = shutdown_signal()?;
-        let listener = s3::listen((options.listen, options.port).into())?;
-        let address = listener.local_addr().context("get the listening address")?;
+        let wanted = (options.listen, options.port).into();
+        let claim = Claim::find(wanted);
+        let own = claim.is_none().then(|| s3::listen(wanted)).transpose()?;
+        let address = own.as_ref().map_or(Ok(wanted), |own| own.local_addr()).context("get the listening address")?;
         let metrics = match options.metrics_port {
             Some(port) => Some(s3::listen((options.listen, port).into())?),
             None => None,
@@ -57,7 +59,11 @@ pub fn execute(S3Verb::Run(options): &S3Verb) -> Result<()> {
         let metrics_address = metrics.as_ref().map(tokio::net::TcpListener::local_addr).transpose();
         let metrics_address = metrics_address.context("get the metrics address")?;
         let suffix = metrics_address.map(|address| format!(", its metrics on {address}")).unwrap_or_default();
+        let (listener, accepted) = match own {
+            Some(listener) => (listener, Vec::new()),
+            None => claim.context("the port has no listener")?.take().context("take the port over from the server")?,
+        };
         announce_ready(&format!("s3.{} serves on {address}{suffix}", options.id));
-        Ok(server.run(listener, metrics, shutdown).await?)
+        Ok(server.run_with_accepted(listener, accepted, metrics, shutdown).await?)
     })
 }

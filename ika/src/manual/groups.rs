@@ -7,7 +7,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Start a cluster", &["server", "up", "init", "join", "down"]),
     ("Store data", &["s3", "image", "fs", "mount", "nfs", "nbd", "csi", "object", "compat"]),
     ("Protect data", &["protection", "backup", "mirror", "remote", "job", "schedule"]),
-    ("Watch the cluster", &["status", "health", "alert", "watch", "df", "progress", "top", "log", "dashboard"]),
+    ("Watch the cluster", &["status", "health", "alert", "watch", "df", "du", "progress", "top", "log", "dashboard"]),
     ("Diagnose problems", &["why", "affected", "crash", "tell", "daemon", "report", "store", "time-sync-status"]),
     (
         "Manage hosts and disks",
@@ -34,6 +34,7 @@ pub(super) const FAMILIES: &[(&str, &str)] = &[
     ("osd crush rule", "Manage placement rules"),
     ("osd crush class", "Manage device classes"),
     ("osd crush weight-set", "Manage alternative CRUSH weights"),
+    ("fs subvolumegroup", "Create, list and remove groups of subvolumes"),
     ("fs volume", "Create, list and remove file systems"),
     ("nfs export", "Create, list and remove NFS exports"),
     ("nfs export create", "Create an NFS export"),

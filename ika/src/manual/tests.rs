@@ -200,6 +200,8 @@ fn every_shell_completes_commands() {
     for shell in Shell::value_variants() {
         let script = String::from_utf8(completions(*shell)).unwrap();
         assert!(script.contains("autoscale-status") && script.contains("dashboard"), "{shell}");
+        let has_names = [Shell::Bash, Shell::Zsh, Shell::Fish].contains(shell);
+        assert_eq!(script.contains(crate::completion::REQUEST), has_names, "{shell}");
     }
     let mut bash = std::process::Command::new("bash").arg("-n").stdin(std::process::Stdio::piped()).spawn().unwrap();
     std::io::Write::write_all(&mut bash.stdin.take().unwrap(), &completions(Shell::Bash)).unwrap();

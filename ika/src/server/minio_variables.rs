@@ -34,7 +34,7 @@ const RULES: &[(&[&str], Refused, &str)] = &[
     (&["API_PORT_NUMBER"], Refused::Unless("9000"), "use --address"),
     (&["CONSOLE_PORT_NUMBER"], Refused::Unless("9001"), "use --console-address"),
     (&["ETCD_", "PUBLIC_IPS", "DNS_WEBHOOK_"], Refused::UnlessOff, "ika does not federate; add hosts with `ika join`"),
-    (&["SCHEME"], Refused::Unless("http"), "for HTTPS, see `ika config help s3_tls_cert`"),
+    (&["SCHEME"], Refused::Unless("http"), "for HTTPS, use --tls-cert"),
     (&["CERT_PASSWD"], Refused::UnlessOff, "HTTPS needs an unencrypted key; see `ika config help s3_tls_key`"),
     (&["API_SECURE_CIPHERS"], Refused::IfOff, "ika offers only secure ciphers"),
     (&["KMS_AUTO_ENCRYPTION"], Refused::UnlessOff, "give each bucket a default with PutBucketEncryption"),

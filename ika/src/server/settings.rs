@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use local::hosts::ServerOptions;
 
 use super::{
+    https::Https,
     minio_variables::{self, DaemonOptions},
     root_user::Credentials,
 };
@@ -95,6 +96,8 @@ pub(super) struct Settings {
     /// `None` keeps the stored origins.
     pub cors_origins: Option<Vec<String>>,
     pub daemon_options: DaemonOptions,
+    /// `None` keeps the stored certificate.
+    pub https: Option<Https>,
     /// Whether to omit the addresses once the server is ready.
     pub is_quiet: bool,
     /// One for each variable of MinIO that has no effect.
@@ -153,7 +156,10 @@ impl Settings {
             daemon_options.check()?;
         }
         warnings.extend(variables.0.keys().filter_map(|name| minio_variables::warning(name)));
-        Ok(Self { options, credentials, buckets, cors_origins, daemon_options, is_quiet: arguments.quiet, warnings })
+        let https =
+            arguments.tls_cert.as_ref().map(|chain| Https::new(chain, arguments.tls_key.as_deref())).transpose()?;
+        let is_quiet = arguments.quiet;
+        Ok(Self { options, credentials, buckets, cors_origins, daemon_options, https, is_quiet, warnings })
     }
 
     /// Whether the server is started with MinIO's root variables or addresses.

@@ -130,9 +130,21 @@ impl Server {
         metrics: Option<TcpListener>,
         shutdown: impl Future<Output = ()>,
     ) -> client::Result<()> {
+        self.run_with_accepted(listener, Vec::new(), metrics, shutdown).await
+    }
+
+    /// [`Self::run`], which first serves the connections that another process has accepted, and not read from.
+    #[doc(hidden)]
+    pub async fn run_with_accepted(
+        &self,
+        listener: TcpListener,
+        accepted: Vec<TcpStream>,
+        metrics: Option<TcpListener>,
+        shutdown: impl Future<Output = ()>,
+    ) -> client::Result<()> {
         // Only these lines are generic, so the caller's crate does not compile the server.
         let (stop, stopped) = oneshot::channel();
-        let mut serving = self.serve_until(listener, metrics, stopped);
+        let mut serving = self.serve_until(listener, accepted, metrics, stopped);
         tokio::select! {
             outcome = &mut serving => return outcome,
             () = shutdown => drop(stop),
@@ -143,6 +155,7 @@ impl Server {
     fn serve_until(
         &self,
         listener: TcpListener,
+        accepted: Vec<TcpStream>,
         metrics: Option<TcpListener>,
         mut stopped: oneshot::Receiver<()>,
     ) -> BoxFuture<'_, client::Result<()>> {
@@ -169,11 +182,21 @@ impl Server {
             self.gateway.storage.admission.set_memory(self.options.memory_bytes);
             self.gateway.storage.indexes.split_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
+            let mut accepted = accepted.into_iter();
             loop {
+                let accept = || {
+                    let (waiting, listener) = (accepted.next(), &listener);
+                    async move {
+                        match waiting {
+                            Some(stream) => Ok(stream),
+                            None => listener.accept().await.map(|(stream, _)| stream),
+                        }
+                    }
+                };
                 tokio::select! {
                     _ = &mut stopped => break,
                     error = &mut running => return Err(error),
-                    ((stream, _), slot) = acceptor.next(|| listener.accept()) => {
+                    (stream, slot) = acceptor.next(accept) => {
                         tokio::spawn(self.clone().serve(stream, slot, Arc::clone(&pipeline), graceful.watcher()));
                     }
                 }

@@ -45,7 +45,7 @@ def copy_as(uid):
 
 
 def check():
-    wait_until("the server serves", lambda: listens(7480))
+    wait_until("the server serves", lambda: run(IKA, "health", "--probe", "--timeout", "5").returncode == 0)
     created = ika("fs volume create home")
     assert created == "file system 'home' created\n", created
     refused(SHARE, "install the packages nfs-ganesha", PATH="/nonexistent")

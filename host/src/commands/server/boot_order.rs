@@ -1,30 +1,21 @@
-//! Starts a server's OSDs so that a disk from an older copy cannot overrule the others (decision 0623).
+//! Holds a server's OSDs back, reads their logs, and lets them boot in the planned order (decision 0623).
 //!
 //! An OSD does not boot while its data directory is locked, so the end of this process ends all holds.
-//!
-//! Invariants
-//! 1. No OSD boots before each has opened its store or has failed. After a failure, none boots without `--degraded`,
-//!    unless the failed OSD's disk is full.
-//! 2. An OSD whose logs are behind boots after the others, and after their shards have agreed on their newest writes.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs::File,
-    time::Duration,
-};
+use std::{collections::BTreeMap, fs::File, time::Duration};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
+use lifecycle::server::boot_order::{Order, Replica};
 use platform::hangs::in_directory;
 use serde::Deserialize;
 use telemetry::{admin::ask, clock::boot_clock_now};
 use types::OsdId;
 
-use super::{ServerOptions, full_disks};
 use crate::{
     daemons::{
         history::wait_for_boots,
         launch::{Launcher, READY_TIMEOUT},
-        osds::{Location, Locations, report_missing, start_existing},
+        osds::{Location, Locations, start_existing},
         stop::stop_or_kill,
     },
     directory::{folder::Folder, plan::Daemon},
@@ -37,7 +28,7 @@ use crate::{
 /// How long the other shards may take to activate. They never do if they are too few.
 const ACTIVATION_WAIT_MAX: Duration = Duration::from_secs(30);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Debug, Deserialize)]
 struct Version {
     epoch: u32,
     number: u64,
@@ -45,7 +36,7 @@ struct Version {
 
 /// A row of an OSD's `dump pgs`.
 #[derive(Debug, Deserialize)]
-struct Replica {
+struct Row {
     pgid: String,
     shard: Option<usize>,
     last_epoch_started: u32,
@@ -53,63 +44,58 @@ struct Replica {
     commit_floor: Version,
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
-struct Order {
-    late: BTreeSet<OsdId>,
-    /// The PGs whose shards would undo writes that a late OSD lacks, each with its last activation.
-    at_risk: BTreeMap<String, u32>,
+/// The OSDs that may not boot yet. Dropping it lets them boot.
+#[derive(Default)]
+pub(super) struct Holds {
+    locks: BTreeMap<OsdId, File>,
+    /// The OSDs that have opened their stores.
+    running: Vec<OsdId>,
 }
 
-impl Order {
-    fn plan(replicas: &[(OsdId, Replica)]) -> Self {
-        let mut pgs = BTreeMap::<_, Vec<_>>::new();
-        for (osd, replica) in replicas {
-            pgs.entry(&replica.pgid).or_default().push((*osd, replica));
-        }
-        let (mut outdated, mut lagging, mut undoing) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-        for members in pgs.values() {
-            let floor = members.iter().map(|(_, replica)| replica.commit_floor).max();
-            let newest = members.iter().map(|(_, replica)| (replica.last_epoch_started, replica.log_head)).max();
-            let Some((floor, (started, head))) = floor.zip(newest) else { continue };
-            for (osd, replica) in members.iter().filter(|(_, replica)| replica.log_head < head) {
-                lagging.insert(*osd);
-                if replica.log_head < floor {
-                    outdated.insert(*osd);
-                } else if replica.shard.is_some() && replica.last_epoch_started == started {
-                    undoing.push((*osd, replica.pgid.clone(), started));
-                }
+impl Holds {
+    /// Starts the OSDs that have a store.
+    pub async fn open_osds(&mut self, folder: &mut Folder, launcher: &mut Launcher<'_>, locations: &Locations) {
+        for (osd, _) in locations.iter().filter(|(_, location)| !matches!(location, Location::Missing(_))) {
+            match hold(folder, *osd) {
+                Ok(lock) => self.locks.extend([(*osd, lock)]),
+                Err(error) => launcher.say(&format!("warning: osd.{osd} will not wait for the other OSDs: {error:#}")),
             }
         }
-        // A crash leaves any OSD behind in the writes that were in flight, but never behind a commit floor.
-        let late = if lagging.len() == 1 { lagging } else { outdated };
-        let at_risk = undoing.into_iter().filter(|(osd, ..)| late.contains(osd));
-        Self { at_risk: at_risk.map(|(_, pg, started)| (pg, started)).collect(), late }
+        start_existing(launcher, folder, locations).await;
+        let has_started = |osd: &OsdId| launcher.report.started.contains(&Daemon::osd(*osd).name);
+        self.running = locations.keys().copied().filter(has_started).collect();
     }
-}
 
-/// Starts the OSDs that have a store. On return, none is held.
-pub(super) async fn start_in_order(
-    folder: &mut Folder,
-    launcher: &mut Launcher<'_>,
-    locations: &Locations,
-    options: &ServerOptions,
-) -> Result<()> {
-    if locations.len() < 2 {
-        return Ok(());
-    }
-    let mut holds = BTreeMap::new();
-    for (osd, _) in locations.iter().filter(|(_, location)| !matches!(location, Location::Missing(_))) {
-        match hold(folder, *osd) {
-            Ok(lock) => holds.extend([(*osd, lock)]),
-            Err(error) => launcher.say(&format!("warning: osd.{osd} will not wait for the other OSDs: {error:#}")),
+    /// Stops the OSDs that are still held, so that they do not boot.
+    pub async fn stop(self, folder: &Folder) -> Result<()> {
+        if self.locks.is_empty() {
+            return Ok(());
         }
+        stop_or_kill(folder, |name| self.locks.keys().any(|osd| Daemon::osd(*osd).name == name)).await.map(drop)
     }
-    start_existing(launcher, folder, locations).await;
-    let outcome = release_in_order(folder, launcher, locations, options, &mut holds).await;
-    if outcome.is_err() {
-        stop_or_kill(folder, |name| holds.keys().any(|osd| Daemon::osd(*osd).name == name)).await?;
+
+    /// Only a query of one PG tells whether a replica is complete, so this asks only where the logs differ.
+    pub fn observe_replicas(&self, folder: &Folder) -> Vec<Replica> {
+        let mut replicas = list_replicas(folder, &self.running);
+        let mut heads = BTreeMap::<_, Vec<_>>::new();
+        replicas.iter().for_each(|replica| heads.entry(replica.pg.clone()).or_default().push(replica.log_head));
+        for replica in &mut replicas {
+            if heads[&replica.pg].iter().all(|head| *head == replica.log_head) {
+                continue;
+            }
+            match ask(&folder.socket_path(&Daemon::osd(OsdId(replica.osd)).name), &format!("dump pg {}", replica.pg)) {
+                Ok(state) => replica.is_complete = state["info"]["last_backfill"] == "MAX",
+                Err(error) => tracing::warn!("cannot query pg {} on osd.{}: {error}", replica.pg, replica.osd),
+            }
+        }
+        replicas
     }
-    outcome
+
+    /// Lets all but the late OSDs boot, and waits until their shards have agreed on their newest writes.
+    pub async fn boot_first(&mut self, folder: &mut Folder, launcher: &mut Launcher<'_>, order: &Order) -> Result<()> {
+        self.locks.retain(|osd, _| order.late.contains(&osd.0));
+        if self.locks.is_empty() { Ok(()) } else { await_first(folder, launcher, order, &self.running).await }
+    }
 }
 
 fn hold(folder: &Folder, osd: OsdId) -> Result<File> {
@@ -121,26 +107,8 @@ fn hold(folder: &Folder, osd: OsdId) -> Result<File> {
     })?
 }
 
-async fn release_in_order(
-    folder: &mut Folder,
-    launcher: &mut Launcher<'_>,
-    locations: &Locations,
-    options: &ServerOptions,
-    holds: &mut BTreeMap<OsdId, File>,
-) -> Result<()> {
-    if !options.degraded {
-        report_missing(launcher, folder, locations, None).await?;
-        if let Err(error) = full_disks::check_others(folder, &launcher.report) {
-            bail!("{error}; --degraded starts the server all the same");
-        }
-    }
-    let running: Vec<OsdId> =
-        locations.keys().copied().filter(|osd| launcher.report.started.contains(&Daemon::osd(*osd).name)).collect();
-    let Order { late, mut at_risk } = Order::plan(&list_replicas(folder, &running));
-    holds.retain(|osd, _| late.contains(osd));
-    if holds.is_empty() || late.len() == running.len() {
-        return Ok(());
-    }
+async fn await_first(folder: &mut Folder, launcher: &mut Launcher<'_>, order: &Order, running: &[OsdId]) -> Result<()> {
+    let (late, mut at_risk): (Vec<OsdId>, _) = (order.late.iter().copied().map(OsdId).collect(), order.at_risk.clone());
     let names: Vec<String> = late.iter().map(|osd| Daemon::osd(*osd).name).collect();
     launcher.say(&format!("the other OSDs have newer writes than {}, and boot first", names.join(", ")));
     let admin = connect(&folder.config(), READY_TIMEOUT).await.context("connect to the monitors")?;
@@ -154,9 +122,9 @@ async fn release_in_order(
     let deadline = boot_clock_now() + ACTIVATION_WAIT_MAX;
     while !at_risk.is_empty() && boot_clock_now() < deadline {
         platform::pause(4 * POLL_INTERVAL).await;
-        for (_, replica) in list_replicas(folder, &running) {
-            if at_risk.get(&replica.pgid).is_some_and(|started| replica.last_epoch_started > *started) {
-                at_risk.remove(&replica.pgid);
+        for replica in list_replicas(folder, running) {
+            if at_risk.get(&replica.pg).is_some_and(|started| replica.last_epoch_started > *started) {
+                at_risk.remove(&replica.pg);
             }
         }
     }
@@ -168,14 +136,22 @@ async fn release_in_order(
 }
 
 /// An OSD that does not reply is left to the later steps of the start.
-fn list_replicas(folder: &Folder, osds: &[OsdId]) -> Vec<(OsdId, Replica)> {
-    let list = |osd: OsdId| -> Result<Vec<Replica>> {
+fn list_replicas(folder: &Folder, osds: &[OsdId]) -> Vec<Replica> {
+    let list = |osd: OsdId| -> Result<Vec<Row>> {
         Ok(serde_json::from_value(ask(&folder.socket_path(&Daemon::osd(osd).name), "dump pgs")?)?)
     };
     let mut replicas = Vec::new();
     for osd in osds {
         match list(*osd) {
-            Ok(listed) => replicas.extend(listed.into_iter().map(|replica| (*osd, replica))),
+            Ok(listed) => replicas.extend(listed.into_iter().map(|row| Replica {
+                osd: osd.0,
+                pg: row.pgid,
+                is_shard: row.shard.is_some(),
+                is_complete: true,
+                last_epoch_started: row.last_epoch_started,
+                log_head: (row.log_head.epoch, row.log_head.number),
+                commit_floor: (row.commit_floor.epoch, row.commit_floor.number),
+            })),
             Err(error) => tracing::warn!("cannot compare the logs of osd.{osd} with the others: {error:#}"),
         }
     }

@@ -59,6 +59,15 @@ impl Manager {
         run("systemctl", &[&[if self.is_system { "--system" } else { "--user" }], arguments].concat()).await
     }
 
+    /// Returns the line of a report.
+    async fn remove_unit(&self) -> Result<String> {
+        let file = self.unit_file.display();
+        self.systemctl(&["disable", "--now", UNIT]).await?;
+        fs::remove_file(&self.unit_file).with_context(|| format!("remove {file}"))?;
+        self.systemctl(&["daemon-reload"]).await?;
+        Ok(format!("Stopped and removed {file}."))
+    }
+
     /// The cluster directory of the installed unit.
     fn installed_for(&self) -> Result<Option<PathBuf>> {
         let shown = self.unit_file.display();
@@ -173,10 +182,13 @@ pub async fn uninstall_server(options: &ServerOptions) -> Result<Vec<String>> {
     };
     let given: Vec<PathBuf> = options.directories.iter().map(|path| resolve(path)).collect::<Result<_>>()?;
     ensure!(given.contains(&main), "{UNIT} starts another server: expected the directory {}", main.display());
-    manager.systemctl(&["disable", "--now", UNIT]).await?;
-    fs::remove_file(&manager.unit_file).with_context(|| format!("remove {file}"))?;
-    manager.systemctl(&["daemon-reload"]).await?;
-    Ok(vec![format!("Stopped and removed {file}."), "The server's directories keep their data.".to_owned()])
+    Ok(vec![manager.remove_unit().await?, "The server's directories keep their data.".to_owned()])
+}
+
+/// Stops and removes the unit if it starts the server in `main`. Returns the line of a report.
+pub(super) async fn remove_own_unit(main: &Path) -> Result<Option<String>> {
+    let Some(manager) = is_booted().then(Manager::of_process).transpose()? else { return Ok(None) };
+    if manager.installed_for()?.as_deref() == Some(main) { manager.remove_unit().await.map(Some) } else { Ok(None) }
 }
 
 #[cfg(test)]

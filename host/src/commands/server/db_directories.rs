@@ -170,6 +170,21 @@ pub(super) fn attach(folder: &Folder, options: &ServerOptions, launcher: &mut La
     Ok(())
 }
 
+/// The DBs of all OSDs. Refuses one that exists outside the given DB directories.
+pub(super) fn find_all(folder: &Folder, options: &ServerOptions) -> Result<Vec<PathBuf>> {
+    let (given, mut found) = (given(options)?, Vec::new());
+    for osd in folder.added_osds() {
+        let name = format!("db-{}", osd.uuid);
+        let held: Vec<PathBuf> = given.iter().map(|path| path.join(&name)).filter(|path| path.exists()).collect();
+        let linked = osd.id.and_then(|id| fs::read_link(folder.osd_path(id).join(LINK)).ok());
+        if let Some(path) = linked.filter(|path| held.is_empty() && path.ends_with(&name) && path.exists()) {
+            bail!("{} belongs to this server too: expected its directory as --db-dir", path.display());
+        }
+        found.extend(held);
+    }
+    Ok(found)
+}
+
 fn lacks_db(folder: &Folder, osd: OsdId, name: &str) -> String {
     format!(
         "no --db-dir holds {name}, the journal and metadata of osd.{osd}; mount its disk and name the directory. \

@@ -1,7 +1,7 @@
-//! Checks and records the directories on the command line of a server. One is the cluster directory.
+//! Observes and records the directories on the command line of a server. One is the cluster directory.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs,
     io::ErrorKind,
     os::unix::fs::MetadataExt,
@@ -9,6 +9,11 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+pub(super) use lifecycle::server::directories::MainState;
+use lifecycle::server::{
+    Refusal,
+    directories::{Content, Directory, FurtherOsd, Main, Record, check_members, locate},
+};
 use nix::unistd::{AccessFlags, Uid, access};
 use platform::hangs::Operation;
 use types::{ClusterId, OsdId, Uuid};
@@ -28,20 +33,6 @@ use crate::{
     },
 };
 
-/// The advice for a directory that hangs, after "omit it and".
-pub(super) const WITHOUT_DIRECTORY: &str = "add --degraded, or --accept-loss to give it up";
-
-/// What the cluster directory holds.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MainState {
-    /// Nothing yet, like all other directories.
-    New,
-    /// A cluster.
-    Present,
-    /// Nothing, or only an OSD. The directory takes the place of a lost cluster directory.
-    Lost,
-}
-
 /// The directories on the command line, as absolute paths without links.
 #[derive(Debug)]
 pub(super) struct Directories {
@@ -52,6 +43,9 @@ pub(super) struct Directories {
     others: Vec<(PathBuf, Option<DirectoryLabel>)>,
     /// Why further directories cannot be used, such as a file system that has turned read-only after an error.
     unusable: Vec<String>,
+    /// All directories as the planner sees them, each with its path.
+    seen: Vec<(PathBuf, Directory)>,
+    main_index: usize,
 }
 
 impl Directories {
@@ -67,40 +61,24 @@ impl Directories {
                 bail!("{} and {} overlap: expected separate directories", other.display(), path.display());
             }
         }
-        let mut usable = Vec::new();
-        let mut unusable = Vec::new();
+        let (mut seen, mut others, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
         for path in paths {
-            match check_writable(&path) {
-                Ok(()) => usable.push(path),
-                Err(error) if path.join("ika.toml").exists() => return Err(error),
-                Err(error) => unusable.push(error.to_string()),
+            let (directory, label) = observe(&path)?;
+            match &directory.content {
+                Content::Unusable(cause) => unusable.push(cause.clone()),
+                _ => others.push((path.clone(), label)),
             }
+            seen.push((path, directory));
         }
-        let (clusters, others): (Vec<_>, Vec<_>) = usable.into_iter().partition(|path| path.join("ika.toml").exists());
-        let mut others: Vec<_> =
-            others.into_iter().map(|path| Ok((path.clone(), label_of(&path)?))).collect::<Result<_>>()?;
-        match (clusters.as_slice(), others.iter().find(|(_, label)| label.is_some())) {
-            ([main], _) => Ok(Self { main: main.clone(), state: MainState::Present, others, unusable }),
-            ([first, second, ..], _) => {
-                bail!(
-                    "both {} and {} hold a cluster: expected one{}",
-                    first.display(),
-                    second.display(),
-                    advise_on_two(first, second).unwrap_or_default()
-                )
-            }
-            ([], Some(_)) if options.accept_loss => {
-                let empty = others.iter().position(|(_, label)| label.is_none());
-                Ok(Self { main: others.remove(empty.unwrap_or(0)).0, state: MainState::Lost, others, unusable })
-            }
-            ([], _) if !unusable.is_empty() => bail!("{}", unusable[0]),
-            ([], Some((path, _))) => bail!(
-                "{} belongs to a server whose first directory, with ika.toml, is missing; mount it and name it too. If \
-                 it is lost, start with --accept-loss",
-                path.display()
-            ),
-            ([], None) => Ok(Self { main: others.remove(0).0, state: MainState::New, others, unusable }),
-        }
+        let observed: Vec<Directory> = seen.iter().map(|(_, directory)| directory.clone()).collect();
+        let Main { index: main_index, state } = locate(&observed, options.flags())?;
+        let main = seen[main_index].0.clone();
+        others.retain(|(path, _)| *path != main);
+        Ok(Self { main, state, others, unusable, seen, main_index })
+    }
+
+    pub fn observed(&self) -> Vec<Directory> {
+        self.seen.iter().map(|(_, directory)| directory.clone()).collect()
     }
 
     pub fn all(&self) -> impl Iterator<Item = &Path> {
@@ -122,7 +100,6 @@ impl Directories {
     /// Refuses to replace a lost cluster directory while one of the server's OSDs runs, or with a directory of another
     /// cluster.
     pub fn check_replacement(&self, cluster: ClusterId) -> Result<()> {
-        check_mounted(&self.main)?;
         for (path, osd) in self.labelled()? {
             let shown = path.display();
             let is_own = DirectoryLabel::read(path)?.is_some_and(|label| label.cluster == cluster);
@@ -149,67 +126,18 @@ impl Directories {
         fs::remove_file(self.main.join(LABEL_FILE)).with_context(|| format!("remove {LABEL_FILE}"))
     }
 
-    /// Refuses directories of other clusters and of removed OSDs, and a start that lacks a directory.
+    /// Refuses what a start would refuse because of the directories that `ika.toml` records.
     pub fn check_against(&self, folder: &Folder, options: &ServerOptions) -> Result<()> {
-        let tolerates_missing = options.degraded || options.accept_loss;
-        if let Some(cause) = self.unusable.first().filter(|_| !tolerates_missing) {
-            bail!("{cause}; --degraded starts the server without that directory");
-        }
-        // The mount point of a dead disk may stand in for it in a degraded start.
-        let mut new = self.others.iter().filter(|(_, label)| label.is_none() && !options.degraded);
-        new.try_for_each(|(path, _)| check_mounted(path))?;
-        let mut missing = folder.directories().clone();
-        let mut seen = BTreeMap::new();
-        for (path, label) in &self.others {
-            let (shown, Some(label)) = (path.display(), label) else { continue };
-            ensure!(label.cluster == folder.config().cluster, "{shown} belongs to another cluster, {}", label.cluster);
-            if let Some(other) = seen.insert(label.osd_uuid, path) {
-                bail!("{shown} and {} hold the same OSD: one is a copy", other.display());
-            }
-            if missing.remove(&label.osd_uuid).is_none() && data_directory(path, label.osd_uuid).exists() {
-                bail!(
-                    "{shown} holds an OSD that this server does not have; omit the directory, or empty it. If {} is an \
-                     older copy, empty that instead, and start with --accept-loss",
-                    self.main.display()
-                );
-            }
-        }
-        let id_of = |uuid: &Uuid| folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id);
-        missing.retain(|uuid, _| id_of(uuid).is_none_or(|id| !folder.lost_osds().contains(&id)));
-        let Some((uuid, path)) = missing.first_key_value().filter(|_| !tolerates_missing) else { return Ok(()) };
-        let id = id_of(uuid);
-        bail!(
-            "the directory of {}, last seen at {}, is missing or empty; mount it and name it on the command line. If \
-             it is lost, start with --accept-loss; --degraded starts without it for now",
-            id.map_or_else(|| "a new OSD".to_owned(), |id| format!("osd.{id}")),
-            path.display()
-        )
+        let main = Main { index: self.main_index, state: self.state };
+        Ok(check_members(&self.observed(), main, &record_of(folder), options.flags())?)
     }
 
-    /// Keeps a degraded start from creating an OSD on the mount point of a missing disk. That OSD would fill the file
-    /// system below, and disappear when the disk is mounted again.
-    pub fn omit_mount_points(&mut self, folder: &Folder, options: &ServerOptions) -> Result<()> {
-        if !options.degraded {
-            return Ok(());
+    /// Leaves out the directories with these indexes, each for its reason.
+    pub fn omit(&mut self, omitted: &[(usize, String)]) {
+        for (index, cause) in omitted {
+            self.others.retain(|(path, _)| *path != self.seen[*index].0);
+            self.unusable.push(cause.clone());
         }
-        let given: BTreeSet<Uuid> = self.labelled()?.into_iter().map(|(_, osd)| osd).collect();
-        let is_lost = |osd: &AddedOsd| options.accept_loss || osd.id.is_some_and(|id| folder.lost_osds().contains(&id));
-        let awaited = folder.added_osds().iter().filter(|osd| !given.contains(&osd.uuid) && !is_lost(osd));
-        self.omit_unmounted(&awaited.filter_map(|osd| folder.directories().get(&osd.uuid)).collect::<Vec<_>>());
-        Ok(())
-    }
-
-    /// `awaited` are the last paths of the missing directories that may return.
-    fn omit_unmounted(&mut self, awaited: &[&PathBuf]) {
-        let Self { main, others, unusable, .. } = self;
-        others.retain(|(path, label)| {
-            let checked = match label {
-                Some(_) => Ok(()),
-                None if awaited.contains(&path) => check_mounted(path).and_then(|()| check_own_disk(path, main)),
-                None => check_mounted(path),
-            };
-            checked.map_err(|error| unusable.push(format!("{error:#}"))).is_ok()
-        });
     }
 
     /// Ends the use of the directories that were not given, whose disks may hang.
@@ -259,23 +187,60 @@ impl Directories {
     }
 }
 
-/// Refuses an empty directory on the root file system or on that of the cluster directory.
-fn check_own_disk(path: &Path, main: &Path) -> Result<()> {
-    let device = |path: &Path| {
-        let found = fs::metadata(existing_ancestor(path)?);
-        found.map(|found| found.dev()).with_context(|| format!("inspect {}", path.display()))
+fn observe(path: &Path) -> Result<(Directory, Option<DirectoryLabel>)> {
+    let name = path.display().to_string();
+    let has_cluster = path.join("ika.toml").exists();
+    if let Err(error) = check_writable(path) {
+        let cause = error.to_string();
+        let content = if has_cluster { Content::UnusableCluster(cause) } else { Content::Unusable(cause) };
+        return Ok((Directory { name, content, unmounted: None, device: None }, None));
+    }
+    let label = if has_cluster { DirectoryLabel::read(path)? } else { label_of(path)? };
+    let content = match label {
+        _ if has_cluster => Content::Cluster {
+            // A file that cannot be read is reported when the server opens it.
+            version: Folder::snapshot(path).ok().map(|folder| (folder.config().cluster.to_string(), folder.revision())),
+            osd: label.map(|label| label.osd_uuid.to_string()),
+        },
+        Some(DirectoryLabel { cluster, osd_uuid }) => Content::Osd {
+            cluster: cluster.to_string(),
+            uuid: osd_uuid.to_string(),
+            has_data: data_directory(path, osd_uuid).exists(),
+        },
+        None => Content::Empty,
     };
-    let is_shared = [device(Path::new("/"))?, device(main)?].contains(&device(path)?);
-    ensure!(
-        !is_shared,
-        "{} is empty and has no disk of its own, so it gets an OSD only with --accept-loss",
-        path.display()
-    );
-    Ok(())
+    let unmounted = check_mounted(path).err().map(|error| error.to_string());
+    Ok((Directory { name, content, unmounted, device: device_of(path) }, label))
 }
 
-/// Refuses a directory whose disk hangs. A flush reaches the disk even if all metadata is cached.
+/// The file system of a directory that need not exist yet.
+pub(super) fn device_of(path: &Path) -> Option<u64> {
+    fs::metadata(existing_ancestor(path).ok()?).ok().map(|found| found.dev())
+}
+
+/// What `ika.toml` says about the further directories. It reads no directory, so [`Record::own`] stays empty.
+pub(super) fn record_of(folder: &Folder) -> Record {
+    let further = |(uuid, path): (&Uuid, &PathBuf)| FurtherOsd {
+        uuid: uuid.to_string(),
+        id: folder.added_osds().iter().find(|osd| osd.uuid == *uuid).and_then(|osd| osd.id).map(|id| id.0),
+        last_seen: path.display().to_string(),
+    };
+    Record {
+        cluster: folder.config().cluster.to_string(),
+        is_founded: folder.is_founded(),
+        further: folder.directories().iter().map(further).collect(),
+        lost: folder.lost_osds().iter().map(|osd| osd.0).collect(),
+        ..Record::default()
+    }
+}
+
+/// Refuses a directory whose disk hangs.
 pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
+    find_hung(options)?.map_or(Ok(()), |cause| Err(Refusal::Hung(cause).into()))
+}
+
+/// Describes the first directory whose disk hangs. A flush reaches the disk even if all metadata is cached.
+pub(super) fn find_hung(options: &ServerOptions) -> Result<Option<String>> {
     let begin = |path: &PathBuf| {
         let directory = path.clone();
         Operation::begin(path, PROBE_TIMEOUT, move || sync_directory(&directory))
@@ -287,21 +252,10 @@ pub(super) fn check_responding(options: &ServerOptions) -> Result<()> {
             Ok(Ok(())) => {}
             // The later checks decide about a directory that is new or has failed.
             Ok(Err(error)) => tracing::debug!("{error:#}"),
-            Err(error) => bail!("{error}; to start without it, omit it and {WITHOUT_DIRECTORY}"),
+            Err(error) => return Ok(Some(error.to_string())),
         }
     }
-    Ok(())
-}
-
-/// Names the outdated one of two cluster directories of one server, as after `--accept-loss`.
-fn advise_on_two(first: &Path, second: &Path) -> Option<String> {
-    let mut folders = [Folder::snapshot(first).ok()?, Folder::snapshot(second).ok()?];
-    folders.sort_by_key(Folder::revision);
-    let [older, newer] = folders;
-    (older.config().cluster == newer.config().cluster && older.revision() < newer.revision()).then(|| {
-        let [older, newer] = [older.path(), newer.path()].map(Path::display);
-        format!("; {older} is the former first directory and out of date, so omit it, and keep {newer}")
-    })
+    Ok(None)
 }
 
 /// Resolves a directory that need not exist yet.
@@ -365,17 +319,6 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     use super::*;
-
-    #[test]
-    fn the_mount_point_of_a_missing_disk_gets_no_osd() {
-        let root = tempfile::tempdir().unwrap();
-        let [main, awaited, new] = ["main", "awaited", "new"].map(|name| root.path().join(name));
-        let others = vec![(awaited.clone(), None), (new.clone(), None)];
-        let mut directories = Directories { main, state: MainState::Present, others, unusable: Vec::new() };
-        directories.omit_unmounted(&[&awaited]);
-        assert_eq!(directories.others, [(new, None)]);
-        assert!(directories.unusable[0].contains("awaited is empty"), "{:?}", directories.unusable);
-    }
 
     #[test]
     fn a_directory_that_cannot_be_reached_does_not_count_as_empty() {

@@ -10,19 +10,22 @@
 //! 2. A monitor whose peers may have a quorum is never rebuilt. It joins them again.
 
 use std::{
-    collections::BTreeSet,
     ffi::OsString,
     fs,
     path::{Path, PathBuf},
     time::Duration,
 };
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
 use client::Cluster;
+use lifecycle::server::directories::{self as plan, Losses, OwnOsd, Record};
 use nix::unistd::{AccessFlags, access};
 use types::{OsdId, Uuid};
 
-use super::{ServerOptions, directories::Directories, monitor_damage::backups_of_damaged};
+use super::{
+    directories::{Directories, record_of},
+    monitor_damage::backups_of_damaged,
+};
 use crate::{
     agent::{cluster_key::fetch_admin_keyring, duties::Agent},
     cluster::{drain::Drain, maintenance::wait_until},
@@ -44,71 +47,50 @@ use crate::{
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Finds the file of the lost cluster directory, and checks that it may be restored. Changes nothing.
-pub(super) fn find_copy(directories: &Directories, options: &ServerOptions) -> Result<SavedCopy> {
+/// Finds the file of the lost cluster directory. Changes nothing.
+pub(super) fn find_copy(directories: &Directories) -> Result<SavedCopy> {
     let copy = SavedCopy::newest(directories.labelled()?.into_iter().map(|(path, _)| path))?;
-    directories.check_replacement(copy.cluster())?;
+    directories.check_replacement(copy.cluster()).map(|()| copy)
+}
+
+pub(super) fn observe_copy(copy: &SavedCopy) -> Record {
     let former = copy.preview();
     let is_intact = former.path() != copy.directory()
         && Folder::snapshot(former.path()).is_ok_and(|found| found.config().cluster == copy.cluster())
         && access(former.path(), AccessFlags::W_OK).is_ok();
-    ensure!(
-        !is_intact,
-        "the server's first directory {} is not lost; name it too, or empty it if it is damaged",
-        former.path().display()
-    );
-    // A directory that was left out of the last starts has old keys and maps, and cannot tell.
-    let given: BTreeSet<Uuid> = directories.labelled()?.into_iter().map(|(_, osd)| osd).collect();
-    let expected = former.added_osds().iter().filter(|osd| osd.id.is_some_and(|id| !former.lost_osds().contains(&id)));
-    let mut missing =
-        expected.filter(|osd| !given.contains(&osd.uuid)).filter_map(|osd| former.directories().get(&osd.uuid));
-    if let Some(path) = missing.next().filter(|_| !options.degraded) {
-        bail!(
-            "besides the first directory, the one last seen at {} is missing, and may have newer data; \
-             mount it and name it, or add --degraded to give it up too",
-            path.display()
-        );
-    }
-    Ok(copy)
+    Record { intact_original: is_intact.then(|| former.path().display().to_string()), ..record_of(&former) }
 }
 
-/// Records which OSDs are lost, and gives the cluster directory a new OSD if it has lost its last one.
-pub(super) fn note_lost_osds(
-    folder: &mut Folder,
-    directories: &Directories,
-    options: &ServerOptions,
-    launcher: &mut Launcher<'_>,
-) -> Result<()> {
-    let given: BTreeSet<Uuid> = directories.labelled()?.into_iter().map(|(_, osd)| osd).collect();
-    let mut lost = folder.lost_osds().clone();
-    let mut unnumbered = Vec::new();
-    for osd in folder.added_osds().iter().filter(|osd| folder.directories().contains_key(&osd.uuid)) {
-        match (osd.id, given.contains(&osd.uuid)) {
-            (Some(id), true) => lost.retain(|other| *other != id),
-            (Some(id), false) if options.accept_loss => lost.extend([id]),
-            (None, false) if options.accept_loss => unnumbered.push(osd.uuid),
-            _ => {}
-        }
-    }
+pub(super) fn observe_record(folder: &Folder) -> Record {
     let has_directory =
-        |osd: OsdId| folder.added_osd(osd).is_some_and(|osd| folder.directories().contains_key(&osd.uuid));
-    lost.retain(|osd| has_directory(*osd) || !is_created(folder, *osd));
+        |osd: &OsdId| folder.added_osd(*osd).is_some_and(|osd| folder.directories().contains_key(&osd.uuid));
+    let observe = |osd: OsdId| {
+        let medium = match (folder.volumes(osd), folder.medium(osd).device()) {
+            (Some(_), _) => plan::Medium::Partitions,
+            (None, Some(_)) => plan::Medium::Device,
+            (None, None) => plan::Medium::File,
+        };
+        OwnOsd { id: osd.0, medium, has_store: is_created(folder, osd) }
+    };
+    let all = folder.osds().into_iter().chain(folder.lost_osds().iter().copied());
+    Record { own: all.filter(|osd| !has_directory(osd)).map(observe).collect(), ..record_of(folder) }
+}
+
+pub(super) fn record_losses(folder: &mut Folder, losses: &Losses, launcher: &mut Launcher<'_>) -> Result<()> {
+    let lost = losses.lost.iter().copied().map(OsdId).collect();
     for osd in folder.lost_osds().difference(&lost) {
         launcher.say(&format!("the lost osd.{osd} is back; it gets data again after `ika osd in {osd}`"));
     }
-    let in_main = folder.osds().into_iter().filter(|osd| !has_directory(*osd) && folder.volumes(*osd).is_none());
-    let (intact, gone): (Vec<OsdId>, Vec<OsdId>) =
-        in_main.partition(|osd| !options.accept_loss || !folder.is_founded() || is_created(folder, *osd));
-    let is_file = |osd: &OsdId| folder.medium(*osd).device().is_none();
-    let needs_osd = gone.iter().any(is_file) && !intact.iter().any(is_file);
-    lost.extend(gone);
     for osd in lost.difference(folder.lost_osds()) {
         launcher.say(&format!("osd.{osd} is lost; it is removed once the other OSDs have all replicas"));
     }
     if lost != *folder.lost_osds() {
-        folder.set_lost_osds(lost, needs_osd.then(|| AddedOsd::new(Medium::SizeBytes(GROWING))).transpose()?)?;
+        let replacement = losses.needs_osd.then(|| AddedOsd::new(Medium::SizeBytes(GROWING))).transpose()?;
+        folder.set_lost_osds(lost, replacement)?;
     }
-    unnumbered.into_iter().try_for_each(|osd| folder.forget_directory(osd))
+    let forgotten: Vec<Uuid> =
+        folder.directories().keys().copied().filter(|osd| losses.forgotten.contains(&osd.to_string())).collect();
+    forgotten.into_iter().try_for_each(|osd| folder.forget_directory(osd))
 }
 
 /// [`Folder::backup_directories`] of all monitors that the server may have.

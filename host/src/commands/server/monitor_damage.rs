@@ -1,16 +1,14 @@
-//! Replaces a server's only monitor if its store is damaged (decision 0624).
+//! Sets aside a server's only monitor if its store is damaged (decision 0624).
 //!
 //! The damaged directory is kept as `damaged-mon.ID-N`. After a crash, the next start finds no monitor, and rebuilds it.
 
 use std::{fs, path::PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
-use super::{ServerOptions, loss::rebuild_monitor};
 use crate::{
-    daemons::launch::Launcher,
+    daemons::launch::{Failure, Launcher, Report},
     directory::{folder::Folder, labels::BACKUP_FILE},
-    startup::sequence::start_monitors,
     system::files::sync_directory,
 };
 
@@ -24,28 +22,21 @@ fn names_damage(cause: &str) -> bool {
         || ["cannot read the monitor store", "cannot start the consensus"].iter().any(|text| cause.contains(text))
 }
 
-/// Call after the start of the monitor. Fails unless the operator has accepted the loss of a damaged store.
-pub(super) async fn replace_if_damaged(
-    folder: &mut Folder,
-    launcher: &mut Launcher<'_>,
-    options: &ServerOptions,
-) -> Result<()> {
+/// The failure of the monitor that has just been started, if its store is damaged.
+pub(super) fn find<'r>(folder: &Folder, report: &'r Report) -> Option<&'r Failure> {
     // A monitor with peers joins them again.
-    if folder.config().monitors.len() > 1 {
-        return Ok(());
-    }
-    let damaged = launcher.report.failed.pop_if(|failure| names_damage(&failure.cause));
-    let Some(failure) = damaged else { return Ok(()) };
-    ensure!(options.accept_loss, "{failure}. On this server, --accept-loss rebuilds the monitor from its backup");
+    report.failed.last().filter(|failure| folder.config().monitors.len() <= 1 && names_damage(&failure.cause))
+}
+
+pub(super) fn set_aside(folder: &Folder, launcher: &mut Launcher<'_>) -> Result<()> {
+    let failure = launcher.report.failed.pop().context("no monitor has failed")?;
     let mut names =
         (1..u32::MAX).map(|number| folder.data_path(&format!("{DAMAGED_PREFIX}{}-{number}", failure.subject)));
     let kept = names.find(|path| !path.exists()).context("no name is free for the damaged monitor")?;
     fs::rename(folder.data_path(&failure.subject), &kept).with_context(|| format!("move {} aside", failure.subject))?;
     sync_directory(folder.path())?;
     launcher.say(&format!("the store of {} is damaged, and is kept in {}", failure.subject, kept.display()));
-    rebuild_monitor(folder, launcher).await?;
-    let osds = folder.osd_count();
-    Box::pin(start_monitors(folder, launcher, osds)).await.map(drop)
+    Ok(())
 }
 
 /// The backups that damaged monitors have kept beside their stores.

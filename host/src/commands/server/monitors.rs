@@ -1,12 +1,9 @@
-//! Brings the monitors of a server to a quorum at its start, after the loss of any of them (decision 0651).
-//!
-//! Invariants
-//! 1. While the two monitors in further directories survive, the first monitor joins them, also if it was rebuilt.
-//! 2. A rebuilt monitor starts only after `ika.toml` has dropped the former ones, so two generations never run.
+//! Observes the monitors of a server at its start, and takes the steps that concern them (decision 0651).
 
 use std::{fs, net::SocketAddr, time::Duration};
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
+use lifecycle::server::{Generation, Monitors};
 use platform::{durable::Replacement, hangs::in_directory};
 
 use super::{ServerOptions, loss};
@@ -15,7 +12,7 @@ use crate::{
     cluster::quorum::quorum_names,
     daemons::{
         keys::{monitor_config, monitor_keyring},
-        launch::Launcher,
+        launch::{Launcher, Report},
     },
     directory::{
         folder::{DiskMonitors, Folder, managed},
@@ -92,44 +89,32 @@ pub(super) fn check_ports(folder: &Folder, options: &ServerOptions) -> Result<()
     Ok(())
 }
 
-/// Replaces or rebuilds the first monitor if needed, on a server that has all monitors of its cluster.
-pub(super) async fn recover(folder: &mut Folder, options: &ServerOptions, launcher: &mut Launcher<'_>) -> Result<()> {
-    let first = Daemon::new(Role::Mon, folder.monitors().next().context("this host has no monitor")?.0);
-    let DiskMonitors { group, directories, .. } = folder.disk_monitors().clone();
-    if !directories.is_empty() {
-        let generation = generation_of(folder, &first.id);
-        let (intact, absent): (Vec<_>, Vec<_>) =
-            directories.keys().partition(|name| generation_of(folder, name) == group);
-        if generation == group {
-            // A single further monitor may not vote yet.
-            if !intact.is_empty() || (absent.len() == 1 && !options.accept_loss) {
-                return Ok(());
-            }
-        } else if let [survivor, _] = intact[..] {
-            return rejoin(folder, launcher, &first, survivor).await;
-        }
-        let is_rebuilt = generation.is_some() && generation != group;
-        if !is_rebuilt {
-            ensure!(
-                options.accept_loss,
-                "too few of the server's monitors are left for a quorum; mount and name all its directories, or add \
-                 --accept-loss to rebuild the monitors from their backups"
-            );
-            folder.set_aside_daemon(&first.name)?;
-        }
-        folder.change_disk_monitors(|record| record.directories.clear())?;
-    }
-    if is_monitor_created(folder, &first) {
-        return Ok(());
-    }
-    ensure!(
-        options.accept_loss,
-        "the monitor's directory is missing; --accept-loss recreates it from `backups/monitors`"
-    );
-    loss::rebuild_monitor(folder, launcher).await
+pub(super) fn first_monitor(folder: &Folder) -> Result<Daemon> {
+    Ok(Daemon::new(Role::Mon, folder.monitors().next().context("this host has no monitor")?.0))
 }
 
-async fn rejoin(folder: &Folder, launcher: &mut Launcher<'_>, first: &Daemon, survivor: &str) -> Result<()> {
+/// The stopped monitors of a server that has all monitors of its cluster.
+pub(super) fn observe(folder: &Folder) -> Result<Monitors> {
+    let (first, DiskMonitors { group, directories, .. }) = (first_monitor(folder)?, folder.disk_monitors());
+    let generation = |name: &str| match generation_of(folder, name) {
+        found if found == *group => Generation::Recorded,
+        Some(_) => Generation::Other,
+        None => Generation::None,
+    };
+    Ok(Monitors {
+        has_first: is_monitor_created(folder, &first),
+        first: generation(&first.id),
+        further: directories.keys().map(|name| (name.clone(), generation(name))).collect(),
+        ..Monitors::default()
+    })
+}
+
+pub(super) fn count_started(folder: &Folder, report: &Report) -> usize {
+    folder.all_monitors().filter(|(name, _)| report.started.contains(&Daemon::new(Role::Mon, *name).name)).count()
+}
+
+pub(super) async fn rejoin(folder: &Folder, launcher: &mut Launcher<'_>, survivor: &str) -> Result<()> {
+    let first = &first_monitor(folder)?;
     launcher.say(&format!("the monitors on the other disks have a quorum; {} joins them again", first.name));
     if let Some(kept) = folder.set_aside_daemon(&first.name)? {
         launcher.say(&format!("its former data is in {}", kept.display()));
@@ -144,20 +129,10 @@ async fn rejoin(folder: &Folder, launcher: &mut Launcher<'_>, first: &Daemon, su
     Ok(())
 }
 
-/// Fails unless a majority of the monitors has started. Then adds and removes those in further directories.
+/// Adds and removes the monitors in further directories. A majority of the monitors must have started.
 pub(super) async fn complete(folder: &mut Folder, launcher: &mut Launcher<'_>) -> Result<()> {
-    let names: Vec<String> = folder.all_monitors().map(|(name, _)| Daemon::new(Role::Mon, name).name).collect();
-    if 2 * names.iter().filter(|name| launcher.report.started.contains(name)).count() > names.len() {
-        for failure in std::mem::take(&mut launcher.report.failed) {
-            launcher.say(&format!("warning: {failure}"));
-        }
-    }
-    match launcher.report.check() {
-        Err(error) if names.len() > 1 => bail!(
-            "{error}\nThe server's monitors have no quorum. If a store is damaged, move that monitor's directory aside, \
-             and start with --accept-loss"
-        ),
-        checked => checked?,
+    for failure in std::mem::take(&mut launcher.report.failed) {
+        launcher.say(&format!("warning: {failure}"));
     }
     if folder.disk_monitors().ports.is_empty() {
         return Ok(());

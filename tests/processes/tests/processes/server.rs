@@ -22,6 +22,8 @@ use tests_daemons::{Processes, eventually, program, temporary_folder, test_in_ow
 mod applications;
 mod directories;
 mod discovery;
+mod early_requests;
+mod everyday;
 mod growth;
 mod host_resources;
 mod idle;
