@@ -11,6 +11,7 @@ pub(crate) mod disk_uses;
 pub(crate) mod duties;
 pub(crate) mod failover;
 pub(crate) mod inventory;
+mod isolation;
 pub(crate) mod planner;
 pub(crate) mod roles;
 pub(crate) mod standby;

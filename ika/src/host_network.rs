@@ -16,7 +16,7 @@ use types::Error;
 
 use crate::{arguments::fleet::SetAddress, host_setup::resolve, local_cluster::own_program};
 
-const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Resolves an address to listen on. Of the addresses of a DNS name, it picks the first that belongs to this host.
 pub fn resolve_listen(text: &str) -> Result<IpAddr> {

@@ -6,16 +6,18 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use client::{Cluster, CommandArguments, Config, Options};
 use local::{
     JoinOptions, WantedOsds,
     hosts::{self, HostOptions, SYSTEM_DIRECTORY, SetUp, Supervisor},
 };
+use serde_json::Value;
 
 use crate::{
-    arguments::host::{HostSetup, Init, SupervisorChoice},
+    arguments::host::{HostSetup, Init, Join, SupervisorChoice},
     daemon::{current_thread, this_host},
     disks::storage_options,
-    host_network::{resolve_listen, set_cluster_network},
+    host_network::{REPLY_TIMEOUT, resolve_listen, set_cluster_network},
     host_options::url_scheme,
     local_cluster::{own_program, print, row, say, start_log},
 };
@@ -109,17 +111,43 @@ pub fn init(arguments: &Init) -> Result<()> {
 }
 
 /// Adds this host to a managed cluster, or adds disks to it and starts its daemons.
-pub async fn join(setup: &HostSetup, mut options: JoinOptions) -> Result<()> {
+pub async fn join(arguments: &Join, mut options: JoinOptions) -> Result<()> {
     if options.data == Path::new(LOCAL_DIRECTORY) && !options.data.exists() {
         options.data = SYSTEM_DIRECTORY.into();
     }
     options.data = std::path::absolute(&options.data)?;
-    let mut more = host_options(setup)?;
+    let mut more = host_options(&arguments.setup)?;
+    if arguments.tie_breaker {
+        more.roles = Some([hosts::HostRole::Mon].into());
+    }
     hosts::follow_entry(&mut options, &mut more, &mut say).await?;
     if more.roles.as_ref().is_some_and(|roles| roles.contains(&hosts::HostRole::Nfs)) {
         nfs::find_program()?;
     }
-    finish(hosts::join(options, &more, &mut say).await?)
+    let set_up = hosts::join(options, &more, &mut say).await?;
+    if let Some(set_up) = set_up.as_ref().filter(|set_up| arguments.tie_breaker && set_up.report.check().is_ok()) {
+        let advice = "the host has joined, but the goal is not set; run `ika protection set host` on the first host";
+        raise_goal_to_host(&set_up.directory).await.context(advice)?;
+    }
+    finish(set_up)
+}
+
+/// With this goal, the monitors give each of two storage hosts one replica.
+async fn raise_goal_to_host(directory: &Path) -> Result<()> {
+    let options = Options { timeout: Some(REPLY_TIMEOUT), ..Options::default() };
+    let cluster = Cluster::connect_with(&Config::load(&directory.join("ika.toml"))?, options).await?;
+    let report: Value = cluster.command_as("protection", CommandArguments::new()).await?;
+    let goal = report["goal"].as_str().context("the monitors name no goal")?;
+    // A new goal would also move erasure-coded S3 data back to replicas. A cluster with three storage hosts needs none.
+    if matches!(goal, "none" | "disk") {
+        ensure!(
+            !report["pools"].as_object().is_some_and(|pools| pools.keys().any(|pool| pool.starts_with(".s3.data."))),
+            "the S3 data is erasure-coded, and that command moves it back to replicas"
+        );
+        cluster.command_line(&["protection", "set", "host"], Vec::new()).await?;
+        say("the protection goal is now `host`; `ika protection` shows when the data has moved");
+    }
+    Ok(())
 }
 
 fn finish(set_up: Option<SetUp>) -> Result<()> {

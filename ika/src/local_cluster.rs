@@ -60,7 +60,10 @@ pub fn join(arguments: &Join) -> Result<()> {
         JoinOptions { monitors, token: read_token(arguments)?, ..join_options(&arguments.setup, data.clone())? };
     current_thread()?.block_on(async {
         if local::hosts::is_managed_join(&options).await? {
-            return crate::host_setup::join(&arguments.setup, options).await;
+            return crate::host_setup::join(arguments, options).await;
+        }
+        if arguments.tie_breaker {
+            bail!("--tie-breaker needs a cluster that `ika init` or `ika server` created");
         }
         if arguments.setup.needs_agent() {
             bail!("--location, --role, --supervisor and the port options need a cluster that `ika init` created");

@@ -13,9 +13,10 @@ from pathlib import Path
 
 from .cluster import Cluster
 from .hosts import system
-from .rows import GRAY_ROWS, GROUPS, LONG_ONLY, ROWS, SERVER_ROWS, group_of
+from .rows import GRAY_ROWS, GROUPS, LONG_ONLY, ROWS, SERVER_ROWS, SHAPE_ROWS, group_of
 from .runner import FAILED, Results, print_table, run_rows
 from .server import SingleServer
+from .shapes import Racks, TwoHosts
 from .world import POOL_KINDS, Options, World
 
 # When the harness ends, the kernel ends all processes in these namespaces and removes their mounts and networks. The
@@ -26,6 +27,7 @@ NAMESPACES = "setpriv --pdeathsig KILL unshare --net --mount --pid --mount-proc 
 FIRST_SCRIPT = '[ ! -w /proc/self/autogroup ] || echo -5 >/proc/self/autogroup; "$@"; exit'
 FIRST_PROCESS = ["nice", "-n", "-5", "bash", "-c", FIRST_SCRIPT, "harness"]
 SERVER = "server"
+CLUSTERS: dict[str, type[Cluster]] = {SERVER: SingleServer, "two-hosts": TwoHosts, "rack": Racks}
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -53,9 +55,10 @@ def parse_arguments() -> argparse.Namespace:
 
 def divide(arguments: argparse.Namespace) -> dict[str, list[str]]:
     """The rows of each cluster, by its name."""
-    on_hosts = [name for name in arguments.rows if name not in SERVER_ROWS]
+    on_hosts = [name for name in arguments.rows if name not in SERVER_ROWS | SHAPE_ROWS]
     shares = {str(number): on_hosts[number :: arguments.clusters] for number in range(arguments.clusters)}
     shares[SERVER] = [name for name in arguments.rows if name in SERVER_ROWS]
+    shares |= {name: [name] for name in arguments.rows if name in SHAPE_ROWS}
     return {name: rows for name, rows in shares.items() if rows}
 
 
@@ -95,8 +98,8 @@ def run_inside(arguments: argparse.Namespace) -> int:
     program, root = arguments.program.resolve(), arguments.inside
     libraries = (arguments.libraries or program.with_name("lib")).resolve()
     nfs_packages = arguments.nfs_packages and arguments.nfs_packages.resolve()
-    cluster = SingleServer(program, root) if root.name == SERVER else Cluster(program, root)
-    pools = (arguments.pool,) if arguments.pool else POOL_KINDS
+    cluster = CLUSTERS.get(root.name, Cluster)(program, root)
+    pools = (arguments.pool,) if arguments.pool else POOL_KINDS if cluster.has_erasure else POOL_KINDS[:1]
     world = World(Options(program, libraries, nfs_packages, arguments.long, arguments.seed, pools), cluster)
     try:
         world.start()

@@ -24,6 +24,8 @@ PG_COUNT = 4
 
 class Cluster:
     roles = ROLES
+    has_erasure = True
+    has_load_balancer = False
 
     def __init__(self, program: Path, root: Path) -> None:
         self.program, self.root = program, root
@@ -128,7 +130,7 @@ class Cluster:
         self.join(host, f"--device {self.device(host)}")
 
     def create_pool(self, name: str, application: str | None, is_erasure: bool = False) -> None:
-        kind = "erasure two-and-two" if is_erasure else "replicated"
+        kind = "erasure two-and-two" if is_erasure and self.has_erasure else "replicated"
         self.run(f"osd pool create {name} {PG_COUNT} {PG_COUNT} {kind} --autoscale_mode off")
         if application:
             self.run(f"osd pool application enable {name} {application}")

@@ -23,6 +23,7 @@ use super::{
     disk_monitors::keep_disk_monitors,
     failover::hold_floating_address,
     inventory::{Verdicts, follow_smart_data},
+    isolation::withdraw_while_cut_off,
     planner::assign_roles_while_leading,
     roles::synchronize,
     supervisor::{Restarts, supervise},
@@ -54,6 +55,8 @@ pub struct Agent {
     cluster: watch::Sender<Option<Cluster>>,
     /// When the monitors last replied, or the agent started.
     synchronized: watch::Sender<Time>,
+    /// Whether the host is on the losing side of a network partition.
+    is_cut_off: watch::Sender<bool>,
     certificate_loader: OnceLock<CertificateLoader>,
 }
 
@@ -66,6 +69,7 @@ impl Agent {
             changes: watch::Sender::new(()),
             cluster: watch::Sender::new(None),
             synchronized: watch::Sender::new(boot_clock_now()),
+            is_cut_off: watch::Sender::new(false),
             certificate_loader: OnceLock::new(),
         }
     }
@@ -110,6 +114,19 @@ impl Agent {
             self.synchronized.send_replace(boot_clock_now());
         }
         self.cluster.send_replace(cluster);
+    }
+
+    pub(super) fn is_cut_off(&self) -> bool {
+        *self.is_cut_off.borrow()
+    }
+
+    /// Returns the former state.
+    pub(super) fn set_cut_off(&self, is_cut_off: bool) -> bool {
+        let former = self.is_cut_off.send_replace(is_cut_off);
+        if former != is_cut_off {
+            self.wake_duties();
+        }
+        former
     }
 
     pub(super) fn time_without_monitors(&self) -> Duration {
@@ -176,6 +193,7 @@ impl Agent {
         tokio::select! {
             () = hold_floating_address(self, failover) => {}
             () = follow_smart_data(self, verdicts) => {}
+            () = Box::pin(withdraw_while_cut_off(self)) => {}
             () = Box::pin(assign_roles_while_leading(self)) => {}
             () = Box::pin(keep_disk_monitors(self)) => {}
         }

@@ -84,10 +84,9 @@ pub(super) async fn hold_floating_address(agent: &Agent, status: &watch::Sender<
             found.serves_nfs = runs(HostRole::Nfs)? && is_active(socket).await;
             let has_clients =
                 [HostRole::S3, HostRole::Mgr, HostRole::Nfs].iter().any(|role| managed.services.contains(role));
-            let Some(floating) = managed.floating_address.filter(|_| has_clients && managed.state.runs_daemons())
-            else {
-                return keepalived.stop().await;
-            };
+            // A lower priority would not do, because a partition also hides the other side's advertisements.
+            let may_hold = has_clients && managed.state.runs_daemons() && !agent.is_cut_off();
+            let Some(floating) = managed.floating_address.filter(|_| may_hold) else { return keepalived.stop().await };
             found.holds = is_local(floating.address)?.then_some(floating.address);
             let fitness = Fitness {
                 serves_nfs: found.serves_nfs,

@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 use telemetry::clock::boot_clock_now;
 use types::{Backoff, Time};
 
-use super::{duties::Agent, roles::is_leaving_maintenance};
+use super::{duties::Agent, isolation::WITHDRAWN_ROLES, roles::is_leaving_maintenance};
 use crate::{
     daemons::{
         launch::{Launcher, Spawned},
@@ -69,7 +69,7 @@ pub(super) async fn supervise(agent: &Agent, restarts: Restarts) {
     loop {
         duty.tick().await;
         let next = match restarts {
-            Restarts::On => restart_ended(data, agent.program(), &mut starts).await,
+            Restarts::On => restart_ended(agent, &mut starts).await,
             Restarts::Off if !running_daemons(data).is_empty() => Ok(Next::AwaitChange),
             Restarts::Off => Ok(if is_locked(data) { Next::Repeat } else { Next::End }),
         };
@@ -81,14 +81,14 @@ pub(super) async fn supervise(agent: &Agent, restarts: Restarts) {
     }
 }
 
-async fn restart_ended(data: &Path, program: &Path, starts: &mut BTreeMap<String, LastStart>) -> Result<Next> {
-    let seen = Folder::snapshot(data)?;
+async fn restart_ended(agent: &Agent, starts: &mut BTreeMap<String, LastStart>) -> Result<Next> {
+    let (seen, program) = (Folder::snapshot(agent.directory())?, agent.program());
     if !managed(&seen)?.state.runs_daemons() && !is_leaving_maintenance(&seen) {
         return stop_selected(&seen, |name| name != Daemon::agent().name).await.map(|_| Next::AwaitChange);
     }
     let mut next = Next::AwaitChange;
     for daemon in daemons(&seen) {
-        if !should_start(&seen, &daemon)? {
+        if !should_start(&seen, &daemon)? || (agent.is_cut_off() && WITHDRAWN_ROLES.contains(&daemon.role)) {
             continue;
         }
         next = Next::Repeat;

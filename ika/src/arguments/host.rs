@@ -79,6 +79,9 @@ pub struct Join {
     /// Leave the OSDs running and return, as always in a cluster of `ika init`; `ika down` stops them
     #[arg(long)]
     pub detach: bool,
+    /// Run only a monitor, for two storage hosts or rooms; this sets the protection goal `host`, unless it is higher
+    #[arg(long, conflicts_with_all = ["role", "device", "osds"])]
+    pub tie_breaker: bool,
     #[command(flatten)]
     pub setup: HostSetup,
 }

@@ -64,6 +64,15 @@ impl Script {
         Self::new(size, size + 1, Some(ErasureLayout { data_shards, parity_shards, stripe_unit: STRIPE_UNIT }))
     }
 
+    /// A clean pool with one replica on each of two hosts, which have the even and the odd OSDs. Three monitors run.
+    pub fn two_hosts(osds_each: u32) -> Self {
+        let osds = (0..2 * osds_each).map(|osd| (OsdId(osd), Place { host: osd % 2, rack: 0 })).collect();
+        let mut script = Self::of(Scenario { mons: 3, osds, ..Self::new(2, 2, None).world.scenario });
+        script.command("osd pool set p min_size 1");
+        script.wait_until_healed();
+        script
+    }
+
     fn new(size: u32, osds: u32, erasure: Option<ErasureLayout>) -> Self {
         Self::of(Scenario {
             mons: 1,
@@ -273,6 +282,24 @@ impl Script {
     pub fn kill(&mut self, osd: OsdId) {
         self.world.kill_for(Node::Osd(osd), FOREVER);
         self.command(&format!("osd down {osd}"));
+    }
+
+    /// Kills an OSD for this long. The cluster has to notice that by itself.
+    pub fn crash(&mut self, osd: OsdId, time: Duration) {
+        self.world.kill_for(Node::Osd(osd), time);
+    }
+
+    /// Loses all that one OSD sends to another, for this long.
+    pub fn cut(&mut self, from: OsdId, to: OsdId, time: Duration) {
+        self.world.cut(Node::Osd(from), Node::Osd(to), time);
+    }
+
+    /// Cuts an OSD off from all monitors, for this long.
+    pub fn cut_from_monitors(&mut self, osd: OsdId, time: Duration) {
+        for mon in (0..self.world.monitors.count()).map(Node::Mon) {
+            self.world.cut(Node::Osd(osd), mon, time);
+            self.world.cut(mon, Node::Osd(osd), time);
+        }
     }
 
     /// Kills all OSDs at the same instant, so that no PG peers in between, and then marks them down.

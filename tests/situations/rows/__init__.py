@@ -12,6 +12,7 @@ from . import (
     damage,
     disaster,
     disks,
+    domains,
     gray,
     guards,
     identity,
@@ -37,6 +38,8 @@ SERVER_ROWS: dict[str, Callable[[World], None]] = {
     "bad-sectors": disks.bad_sectors,
     "filled-disk": disks.filled_disk,
 }
+# Each of these has a cluster of its own shape.
+SHAPE_ROWS: dict[str, Callable[[World], None]] = {"two-hosts": domains.two_hosts, "rack": domains.rack}
 # These also run on one kind of pool alone.
 GRAY_ROWS: dict[str, Callable[[World], None]] = {
     "slow-leader": gray.slow_leader,
@@ -64,6 +67,7 @@ LONG_ONLY: dict[str, Callable[[World], None]] = {
     "combined": combined.combined,
     "coded-host": disks.coded_host,
     **SERVER_ROWS,
+    **SHAPE_ROWS,
 }
 # Several clusters take these in turn.
 ROWS: dict[str, Callable[[World], None]] = {
@@ -86,11 +90,13 @@ ROWS: dict[str, Callable[[World], None]] = {
 # This row ends half of the workloads, so it moves to the end.
 ROWS["recreated-pg"] = ROWS.pop("recreated-pg")
 # The long form of each group takes about 30 minutes, and is a test in tests/compat/tests/clients/situations.rs.
-GROUPS = ("general", "gray", "identity")
+GROUPS = ("general", "gray", "identity", "shapes")
 
 
 def group_of(name: str) -> str:
     if name in GRAY_ROWS:
         return "gray"
+    if name in SHAPE_ROWS:
+        return "shapes"
     is_identity = ROWS[name].__module__ in (identity.__name__, revert.__name__, disaster.__name__, disks.__name__)
     return "identity" if is_identity else "general"

@@ -1,13 +1,14 @@
 """Versioned buckets, through the gateways. A snapshot is a list of version ids, and a clone a set of copies."""
 
 import base64
+import contextlib
 import hashlib
 import hmac
 import http.client
 import itertools
 import json
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 from urllib.parse import quote
 from xml.etree import ElementTree
@@ -28,6 +29,16 @@ class Gateway:
     address: str
     access_key: str
     secret_key: str
+    # The gateways that a load balancer tries if this one refuses the connection.
+    others: tuple[str, ...] = ()
+
+    def _connect(self) -> http.client.HTTPConnection:
+        for address in self.address, *self.others:
+            connection = http.client.HTTPConnection(address, PORT)
+            with contextlib.suppress(ConnectionRefusedError):
+                connection.connect()
+                break
+        return connection
 
     def _signature(self, method: str, expires: str, headers: dict[str, str], resource: str) -> str:
         """Signature Version 2. The resource includes the query, which must name only subresources."""
@@ -46,7 +57,7 @@ class Gateway:
         signature = quote(self._signature(method, expires, headers, resource), safe="")
         parameters = [query, f"AWSAccessKeyId={self.access_key}", f"Expires={expires}", f"Signature={signature}"]
         target = resource + ("&" if "?" in resource else "?") + "&".join(filter(None, parameters))
-        connection = http.client.HTTPConnection(self.address, PORT)
+        connection = self._connect() if self.others else http.client.HTTPConnection(self.address, PORT)
         try:
             connection.request(method, target, body, headers)
             reply = connection.getresponse()
@@ -182,7 +193,9 @@ class S3(Service):
         gateway.request("PUT", f"/{volume.name}?versioning", enable)
 
     def client_arguments(self, volume: Volume, server: Server) -> tuple[object, ...]:
-        return self.gateway(self._hosts[server]), volume.name, "ERASURE" if volume.is_erasure else "STANDARD"
+        others = [host.address for host in self.cluster.with_role("s3") if self.cluster.has_load_balancer]
+        gateway = replace(self.gateway(self._hosts[server]), others=tuple(others))
+        return gateway, volume.name, "ERASURE" if volume.is_erasure else "STANDARD"
 
     def collect_garbage(self) -> None:
         self.cluster.run("s3 gc")

@@ -1,8 +1,8 @@
 //! `protection`: what the cluster survives, and the goal.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use map::{ClusterMap, PublishedMap};
+use map::{ClusterMap, Pool, PublishedMap};
 use protection::{
     Copies, Goal, Growth, Level, Stage, Summary, Survival, Tally, Topology, Verdict, assess, describe, describe_briefly,
 };
@@ -37,6 +37,9 @@ struct Report<'a> {
     goal_stated: bool,
     /// Why the goal is not met.
     missing: Vec<String>,
+    /// With only two failure domains of the goal's level: the replicas that a write has while one domain is down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replicas_during_outage: Option<u32>,
     #[serde(skip)]
     down: &'a [String],
     pools: BTreeMap<&'a str, PoolReport<'a>>,
@@ -99,6 +102,9 @@ impl Report<'_> {
             (false, _) => "NOT MET".to_owned(),
         };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
+        lines.extend(self.replicas_during_outage.map(|replicas| {
+            format!("outage:   while one {goal} is down, new writes have {replicas} replica(s), all in the other")
+        }));
         lines.extend(short_list(self.down, DOWN_NAMED_MAX).map(|down| format!("down:     {down}")));
         lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
         lines.push(String::new());
@@ -123,6 +129,13 @@ impl Report<'_> {
     }
 }
 
+fn replicas_during_outage(view: &View<'_>, record: &Record) -> Result<Option<u32>> {
+    let (map, size) = (view.map.map(), view.settings.pool_default_size());
+    let has_two_domains = |pool: &&Arc<Pool>| pool.size == 4 && planner::has_layout(map, pool);
+    let stretched = map.pools.values().find(has_two_domains).map(|pool| pool.size / 2);
+    Ok(stretched.or((size == 2 && planner::two_hosts::is_wanted(view, record)?).then_some(1)))
+}
+
 pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let record = Record::of(view.state)?;
     let hardware = hardware(view)?;
@@ -137,6 +150,7 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         summary: summarize(view, &record, &hardware),
         goal_stated: record.stated,
         missing: shortfalls(view, &record, &hardware),
+        replicas_during_outage: replicas_during_outage(view, &record)?,
         down: &hardware.down,
         pools: pools.collect(),
     };

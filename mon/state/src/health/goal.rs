@@ -10,7 +10,7 @@ use crate::{
     model::spread::Spread,
     planning::{
         failure_domain,
-        planner::{self, is_default_size_reduced},
+        planner::{self, is_default_size_reduced, two_hosts},
         protection::{Record, pool_shortfalls},
         topology::{Hardware, MONITORS, hardware, upper_levels},
         view::View,
@@ -108,11 +108,12 @@ pub(super) fn check(view: &View<'_>) -> Option<Problem> {
 }
 
 /// Whether fewer than three replicas are no cause for a warning: the operator wants no protection, or ika has chosen
-/// the default size and the cluster has no disk for a further replica.
+/// the default size and the cluster has no disk, or no third storage host, for a further replica.
 pub(crate) fn accepts_default_size(view: &View<'_>) -> bool {
     let size = view.settings.pool_default_size();
     let is_reduced = is_default_size_reduced(view);
     let has_no_spare_disk = || hardware(view).is_ok_and(|hardware| hardware.disks <= size as usize);
-    Record::of(view.state).is_ok_and(|record| record.stated && record.goal == Goal::None)
+    let has_two_hosts = |record| size == 2 && is_reduced && matches!(two_hosts::is_wanted(view, &record), Ok(true));
+    Record::of(view.state).is_ok_and(|record| (record.stated && record.goal == Goal::None) || has_two_hosts(record))
         || (view.map.daemons_support(Release::FIFTH) && is_reduced && has_no_spare_disk())
 }

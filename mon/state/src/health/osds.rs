@@ -11,6 +11,7 @@ use crate::{
     model::state::reserved::ROLLBACK_PREFIX,
     planning::{
         planner::weights::{STEP, lowered},
+        topology::down_domains,
         view::View,
     },
     reports::{
@@ -40,10 +41,12 @@ pub(super) fn osd_host_down(view: &View<'_>) -> Option<Problem> {
         *count += 1;
         *up += usize::from(osd.up);
     }
+    let domains = down_domains(view.map);
+    let with = |host: &str| domains.get(host).map(|domain| format!(", with all of {domain}")).unwrap_or_default();
     let detail: Vec<String> = hosts
         .iter()
         .filter(|(_, (_, up))| *up == 0)
-        .map(|(host, (count, _))| format!("host {host} ({}) is down", plural(*count, "osd", "osds")))
+        .map(|(host, (count, _))| format!("host {host} ({}) is down{}", plural(*count, "osd", "osds"), with(host)))
         .collect();
     let summary = format!("{} down", plural(detail.len(), "host", "hosts"));
     Problem::of(summary, detail)

@@ -44,6 +44,12 @@ pub(super) fn lost_addresses(_: &View<'_>, reports: &[Report<'_>]) -> Option<Pro
     Problem::counted("host(s) have lost their address", detail.into_iter().collect())
 }
 
+/// The detail is the hosts that the subject cannot reach.
+pub(super) fn cut_off_hosts(_: &View<'_>, reports: &[Report<'_>]) -> Option<Problem> {
+    let detail = lines(reports, |Report { subject, detail, .. }| format!("host {subject} cannot reach {detail}"));
+    Problem::counted("host(s) are cut off from the OSDs that serve", detail)
+}
+
 pub(super) fn s3_requests(_: &View<'_>, reports: &[Report<'_>]) -> Option<Problem> {
     let detail = lines(reports, |Report { subject, detail, .. }| format!("{subject}: {detail}"));
     Problem::of(format!("requests fail or are overdue on {} S3 gateway(s)", detail.len()), detail)

@@ -98,6 +98,14 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         next: "ika mon time",
         guide: "docs/operating/time.md",
     }
+    "HOST_CUT_OFF" (Warning, Reported(senders::daemon_of_host, seconds(15), reported::cut_off_hosts)) {
+        cause: "A host reaches the monitors, but not the OSDs that serve. Its own OSDs, or those of its rack or room, \
+                are down.",
+        effect: "these hosts have stopped their S3 gateways and metadata servers, and given up the floating address",
+        remedy: "Repair the network between the named hosts. The services then start again by themselves.",
+        next: "ika osd tree down",
+        guide: "docs/operating/two-hosts.md#when-something-fails",
+    }
     "HOST_DISK_FULL" (Warning, Reported(senders::osd_of_host, seconds(8), reported::system_disks)) {
         cause: "The system disk of a host with a running OSD has less than 128 MiB, and less than a tenth, free.",
         effect: "monitors on these hosts are suspended; free space on their system disks",

@@ -15,7 +15,7 @@ use map::{Change, ClusterMap, OsdState, Pool, PoolOptions};
 use types::{Error, OsdId, PoolId, Release, Result, StoreUsage};
 use wire::PgStateFlags;
 
-use super::{choose_tries::is_tries, protection::Record, usage, view::View};
+use super::{choose_tries::is_tries, protection::Record, topology::hardware, usage, view::View};
 use crate::model::{
     draft::Draft,
     hierarchy::{self, from_crush},
@@ -165,7 +165,7 @@ pub(super) fn can_hold(capacities: &[u64], copies: u32, data: u64) -> bool {
 }
 
 /// Pools whose copies are on different OSDs, and that leave it to the monitors whether they stay there.
-fn waiting(map: &ClusterMap) -> Vec<&Pool> {
+pub(super) fn waiting(map: &ClusterMap) -> Vec<&Pool> {
     let Some(rule) = map.crush.rule_by_name(Domain::Osd.rule_name()) else { return Vec::new() };
     let waits = |pool: &&Pool| pool.crush_rule == rule && Wish::of(&pool.options) == Some(Wish::Auto);
     map.pools.values().map(Arc::as_ref).filter(waits).collect()
@@ -240,6 +240,14 @@ pub(crate) fn obstacle(view: &View<'_>, pool: &Pool) -> String {
     let hosts = hosts(view.map.map()).len();
     if Wish::of(&pool.options) != Some(Wish::Auto) {
         "its failure domain is `osd`, and ika does not change a rule that the operator chose".to_owned()
+    } else if hosts == 2 && pool.size == 3 && hardware(view).is_ok_and(|it| it.has_two_hosts_and_tie_breaker) {
+        "with the goal `host`, it gets one replica on each host once no replica is missing, unless a host is too small \
+         for the data or you have set osd_pool_default_size"
+            .to_owned()
+    } else if hosts == 2 && pool.size == 3 {
+        "its 3 replicas need 3 hosts with OSDs, and there are 2; for two replicas on two hosts, add a small third \
+         machine with `ika join --tie-breaker`"
+            .to_owned()
     } else if hosts < pool.size as usize {
         format!("its {0} replicas need {0} hosts with OSDs, and there are {hosts}", pool.size)
     } else if lacking_space(view).iter().any(|other| other.id == pool.id) {

@@ -15,6 +15,7 @@ mod goal;
 mod layout;
 mod reduction;
 mod replicas;
+pub(crate) mod two_hosts;
 pub(crate) mod weights;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -97,6 +98,9 @@ impl Planner {
         let pgs = u32::try_from(view.pg_count()).unwrap_or(u32::MAX);
         self.next = view.now + Duration::from_secs(1) + PAUSE_PER_PG * pgs;
         weights::plan(view, draft)?;
+        if draft.is_empty() {
+            two_hosts::plan(view, draft)?;
+        }
         if draft.is_empty() {
             self.obstacle = replicas::plan(view, draft)?;
         }

@@ -40,9 +40,11 @@ pub(crate) struct Hardware {
     pub disks: usize,
     /// Whether one of those disks has several such OSDs.
     pub has_shared_disk: bool,
+    /// Whether exactly two hosts have OSDs, in or out, and a third has chosen to run a monitor.
+    pub has_two_hosts_and_tie_breaker: bool,
     /// The monitors that are out of the quorum, each as `mon.NAME on host HOST`.
     pub absent_monitors: Vec<String>,
-    /// The hosts whose OSDs and monitors are all down, and then such daemons of other hosts.
+    /// The racks, rooms and hosts whose OSDs and monitors are all down, and then such daemons of other hosts.
     pub down: Vec<String>,
 }
 
@@ -217,6 +219,21 @@ fn on_host((daemon, host): &(String, String)) -> String {
     format!("{daemon} on host {host}")
 }
 
+/// For each host, the largest domain above it in which no OSD is up, such as `rack r1`.
+pub(crate) fn down_domains(map: &ClusterMap) -> BTreeMap<String, String> {
+    if map.osds.values().all(|osd| osd.up) {
+        return BTreeMap::new();
+    }
+    let above = buckets_above(map);
+    let with_osd_up = map.osds.values().filter(|osd| osd.up).filter_map(|osd| above.get(&osd.host));
+    let serving: BTreeSet<&String> = with_osd_up.flat_map(BTreeMap::values).collect();
+    let largest = |host: &String| {
+        let (level, name) = above.get(host)?.iter().rfind(|(_, name)| !serving.contains(name))?;
+        Some((host.clone(), format!("{level} {name}")))
+    };
+    map.osds.values().filter(|osd| !osd.up).filter_map(|osd| largest(&osd.host)).collect()
+}
+
 /// Computes [`Hardware::down`]. An OSD that the operator has marked out is not expected to run.
 fn list_down(map: &ClusterMap, absent_monitors: &[(String, String)], silent: &BTreeSet<&str>) -> Vec<String> {
     let mut daemons = absent_monitors.to_vec();
@@ -227,7 +244,9 @@ fn list_down(map: &ClusterMap, absent_monitors: &[(String, String)], silent: &BT
     }
     let (on_silent, others): (Vec<_>, Vec<_>) =
         daemons.into_iter().partition(|(_, host)| silent.contains(host.as_str()));
-    let hosts: BTreeSet<String> = on_silent.iter().map(|(_, host)| format!("host {host}")).collect();
+    let domains = down_domains(map);
+    let name = |host: &String| domains.get(host).cloned().unwrap_or_else(|| format!("host {host}"));
+    let hosts: BTreeSet<String> = on_silent.iter().map(|(_, host)| name(host)).collect();
     hosts.into_iter().chain(others.iter().map(on_host)).collect()
 }
 
@@ -285,6 +304,11 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     };
     let disks = count_domains(in_use().map(|(_, place)| place), Level::Disk);
     let has_shared_disk = in_use().count() > disks;
+    let storage_hosts: BTreeSet<&str> = osds.values().map(|place| place.host.as_str()).collect();
+    let is_tie_breaker = |(host, status): (&&str, &HostStatus)| {
+        status.roles.is_some() && status.may_run_monitor() && !storage_hosts.contains(host)
+    };
+    let has_two_hosts_and_tie_breaker = storage_hosts.len() == 2 && survey.hosts.iter().any(is_tie_breaker);
 
     // Such a file system counts as a disk, and the verdict states that assumption.
     let reported = survey.hosts.values().flat_map(|status| &status.disks);
@@ -304,6 +328,7 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
         allowed,
         disks,
         has_shared_disk,
+        has_two_hosts_and_tie_breaker,
         absent_monitors: absent.iter().map(on_host).collect(),
         down,
     })

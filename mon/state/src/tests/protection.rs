@@ -3,6 +3,7 @@
 mod cluster_file;
 mod planner;
 mod racks;
+mod two_hosts;
 mod updates;
 
 use std::{sync::Arc, time::Duration};

@@ -35,6 +35,12 @@ fn every_service_keeps_the_rules_of_copied_and_lost_hosts() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes a quarter of an hour: ./dev test --long"]
+fn every_service_keeps_the_rules_of_racks_and_of_two_hosts() -> Result<()> {
+    run_harness(Some("shapes"))
+}
+
+#[test]
 #[ignore = "takes about an hour: ./dev test --long"]
 fn an_old_server_keeps_its_data_and_its_costs() -> Result<()> {
     if !can_mount() {

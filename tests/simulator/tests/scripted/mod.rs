@@ -23,3 +23,4 @@ mod single;
 mod snapshots;
 mod space;
 mod survival;
+mod two_hosts;

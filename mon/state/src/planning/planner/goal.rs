@@ -6,6 +6,7 @@ use types::Result;
 use super::{
     domains, erasure,
     layout::{self, Layout},
+    two_hosts,
 };
 use crate::{
     model::draft::Draft,
@@ -70,6 +71,7 @@ fn place_replicas(
     if may_share_hosts {
         note(domains::narrow_managed(view, draft)?, "osd", same_size);
     } else if record.goal >= Goal::Host {
+        note(two_hosts::apply(view, draft, record)?, "host", "each object has 2 replicas, one on each storage host");
         note(domains::widen_now(view, draft)?, "host", same_size);
     }
     if let Some((level, Err(cause))) = layout {

@@ -185,7 +185,7 @@ pub(super) fn leave(view: &View<'_>, draft: &mut Draft) -> Result<Vec<String>> {
 }
 
 /// Gives the pools that are due a rule and a size, and moves only the replicas that the rule forbids.
-fn place_all(
+pub(super) fn place_all(
     view: &View<'_>,
     draft: &mut Draft,
     is_due: impl Fn(&ClusterMap, &Pool) -> bool,

@@ -26,8 +26,20 @@ fn obstacle(view: &View<'_>, size: u32) -> Result<Option<String>> {
     if !record.stated || !matches!((record.goal, size), (Goal::None, _) | (Goal::Disk, 2)) {
         return Ok(Some(format!("the protection goal does not allow {size} replica(s); lower it first")));
     }
-    let is_operators = configured_size(view.map).is_some() && !is_default_size_reduced(view);
-    Ok(is_operators.then(|| format!("the operator has set {SIZE_OPTION}, so ika does not change the size of pools")))
+    let cause = || format!("the operator has set {SIZE_OPTION}, so ika does not change the size of pools");
+    Ok(has_operators_size(view).then(cause))
+}
+
+pub(super) fn has_operators_size(view: &View<'_>) -> bool {
+    configured_size(view.map).is_some() && !is_default_size_reduced(view)
+}
+
+/// Lowers the default size, and records that ika has done so.
+pub(super) fn store_size(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<()> {
+    let option = (SIZE_OPTION.to_owned(), ConfigTarget::GLOBAL, Some(size.to_string()));
+    crate::planning::config::change(view, draft, None, vec![option])?;
+    draft.set_key(REDUCED_SIZE_KEY.to_owned(), Some(size.to_string().into()));
+    Ok(())
 }
 
 /// Whether ika has lowered the default size for managed hosts. The planner then raises it as disks are added.
@@ -50,13 +62,7 @@ pub(super) fn shrink(view: &View<'_>, draft: &mut Draft, size: u32) -> Result<Op
     let pools: Vec<Pool> = pools.map(|pool| Pool::clone(pool)).collect();
     let reduction = Reduction::new(former, size, pools.iter().map(|pool| pool.id).collect());
     pools.into_iter().try_for_each(|managed| pools::resize(view, draft, managed, size))?;
-    crate::planning::config::change(
-        view,
-        draft,
-        None,
-        vec![(SIZE_OPTION.to_owned(), ConfigTarget::GLOBAL, Some(size.to_string()))],
-    )?;
-    draft.set_key(REDUCED_SIZE_KEY.to_owned(), Some(size.to_string().into()));
+    store_size(view, draft, size)?;
     Ok(Some(reduction))
 }
 

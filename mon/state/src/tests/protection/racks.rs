@@ -306,3 +306,16 @@ fn a_pool_changes_its_msr_version_only_on_request_and_keeps_its_data() {
     assert!(!is_short(&fleet));
     assert!(fleet.refusal("osd crush rule set-msr-version replicated_rule 2").contains("expected the type msr"));
 }
+
+#[test]
+fn health_and_the_verdict_name_a_rack_that_is_down() {
+    let mut fleet = hosts(6);
+    for rack in 0..3 {
+        fleet.run(&format!("osd crush move-hosts rack=r{rack} h{} h{} --create-location", 2 * rack, 2 * rack + 1));
+    }
+    fleet.run("osd down 8 9");
+    fleet.assert_detail("OSD_HOST_DOWN", "host h4 (2 osds) is down\"");
+    fleet.run("osd down 10 11");
+    fleet.assert_detail("OSD_HOST_DOWN", "host h4 (2 osds) is down, with all of rack r2");
+    assert_eq!(fleet.down().as_deref(), Some("rack r2"));
+}
