@@ -13,10 +13,10 @@ from .terminal import HOME, Job, Terminal
 
 # The commands that keep their terminal, with what they print when they are ready.
 JOBS = {"server": "is ready", "nbd run": "serves on", "job worker": "runs the jobs"}
-JOB = re.compile(rf"(?:\w+=(?:'[^']*'|\S*) )*ika ({'|'.join(JOBS)})\b(?!.*--dry-run)")
+JOB = re.compile(rf"(?:\w+=(?:'[^']*'|\S*) )*ika ({'|'.join(JOBS)})\b(?!.*--(?:dry-run|uninstall))")
 # These commands change nothing. The reader repeats them until they print what the page shows.
 QUERY = re.compile(
-    r"ika (status|health|progress|df|why|what-if|durability|forecast|top|tell \S+ ops|affected|protection$|osd (df|dump|pool in-use)"
+    r"ika (status|health|progress|df|du$|why|what-if|durability|forecast|top|tell \S+ ops|affected|protection$|osd (df|dump|pool in-use)"
     r"|(\S+ ){1,3}(ls|du|show|stat|status)\b)|curl -s |df |aws (s3 ls|s3api head-object) "
 )
 WAIT_SECONDS = 300
