@@ -1,16 +1,16 @@
 //! The endpoint list that the manager mounts, and the helpers that build handlers and replies.
 
-use client::Result;
-use mgr::api::{Endpoint, Reply};
+use client::{Error, Result};
+use mgr::api::{Call, Endpoint, Reply};
 use serde_json::Value;
 
-use crate::{alerts, deployment, hosts, images, job_records, oidc, pools, s3_gateway};
+use crate::{alerts, backups, deployment, hosts, images, job_records, oidc, pools, s3_gateway};
 
 /// Supplies the manager with buckets, the owners of objects, and the users that have no dashboard password.
 #[derive(Debug, Clone, Copy)]
 pub struct Services;
 
-/// The REST endpoints of pool deletion, images, S3, jobs, alerts, managed hosts and the identity provider.
+/// The REST endpoints of pool deletion, images, S3, jobs, backups, alerts, managed hosts and the identity provider.
 pub fn endpoints() -> Vec<Endpoint> {
     let s3 = s3_gateway::endpoints();
     [
@@ -19,6 +19,7 @@ pub fn endpoints() -> Vec<Endpoint> {
         images::ENDPOINTS,
         &s3,
         job_records::ENDPOINTS,
+        backups::ENDPOINTS,
         hosts::ENDPOINTS,
         oidc::ENDPOINTS,
         alerts::ENDPOINTS,
@@ -40,4 +41,13 @@ pub(crate) fn data(value: Value) -> Result<Reply> {
 
 pub(crate) fn done(message: String) -> Result<Reply> {
     Ok(Reply::Json(message, Value::Null))
+}
+
+/// An optional boolean parameter.
+pub(crate) fn flag(call: &Call, name: &str) -> Result<bool> {
+    match call.text(name) {
+        "" | "false" => Ok(false),
+        "true" => Ok(true),
+        other => Err(Error::invalid(format!("invalid {name} `{other}`: expected true or false"))),
+    }
 }

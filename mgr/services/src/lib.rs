@@ -3,6 +3,7 @@
 
 mod alerts;
 mod api;
+mod backups;
 mod deployment;
 mod directory;
 mod hosts;

@@ -4,6 +4,7 @@ mod batches;
 mod bucket_keys;
 mod keys;
 mod objects;
+mod public;
 mod requester;
 mod safeguards;
 mod settings;
@@ -25,7 +26,7 @@ use serde_json::json;
 
 use self::requester::{Requester, administration, on_bucket, own_key, time_ms};
 use crate::{
-    api::{Services, data, done, function},
+    api::{Services, data, done, flag, function},
     deployment::s3_user_of,
 };
 
@@ -73,6 +74,7 @@ pub(crate) fn endpoints() -> Vec<Endpoint> {
         BUCKETS,
         objects::ENDPOINTS,
         batches::ENDPOINTS,
+        public::ENDPOINTS,
         settings::ENDPOINTS,
         safeguards::ENDPOINTS,
         keys::ENDPOINTS,
@@ -127,15 +129,6 @@ fn named_user<'a>(call: &'a Call, parameter: &str) -> Result<Option<&'a str>> {
         (Some(_), Some(_)) => Err(Error::denied(format!("only an administrator may give the parameter `{parameter}`"))),
         (None, None) => Err(Error::invalid(format!("missing parameter `{parameter}`"))),
         (_, user) => Ok(user),
-    }
-}
-
-/// An optional boolean parameter.
-fn flag(call: &Call, name: &str) -> Result<bool> {
-    match call.text(name) {
-        "" | "false" => Ok(false),
-        "true" => Ok(true),
-        other => Err(Error::invalid(format!("invalid {name} `{other}`: expected true or false"))),
     }
 }
 

@@ -171,13 +171,16 @@ pub(super) struct Requester {
 
 impl Requester {
     pub async fn open(call: &Call) -> Result<Self> {
-        let s3 = administration(call).await?;
+        Self::for_bucket(call, &administration(call).await?, call.text("bucket")).await
+    }
+
+    pub async fn for_bucket(call: &Call, s3: &Administration, bucket: &str) -> Result<Self> {
         let (client, signer) = match own_key(call) {
             Some(key) => {
                 let signer = Signer::new(&key.id, &key.secret, call.cluster.time().await?.now_ms())?;
                 (s3.for_signed_requests().await?, Some(signer))
             }
-            None => (s3.as_user(&s3.bucket_owner(call.text("bucket")).await?).await?, None),
+            None => (s3.as_user(&s3.bucket_owner(bucket).await?).await?, None),
         };
         Ok(Self { client: client.on_behalf_of(call.origin), signer, origin: call.origin })
     }
