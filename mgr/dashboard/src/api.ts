@@ -24,6 +24,9 @@ class Unavailable extends Error {}
 /** The manager has refused the request without running it, and may accept it later. */
 export class Busy extends Error {}
 
+/** The user, or the key that acts for the user, lacks a right. */
+class Denied extends Error {}
+
 const statusText = (response: Response): string => `the manager replied with status ${String(response.status)}`;
 
 /** Returns only a successful response. */
@@ -36,6 +39,7 @@ async function request(method: string, target: string, body?: BodyInit, signal?:
   if (response.ok) return response;
   const { message } = (await response.json().catch(() => ({ message: statusText(response) }))) as Reply;
   if (response.status === 429) throw new Busy(message);
+  if (response.status === 403) throw new Denied(message);
   throw response.status > 500 ? new Unavailable(message) : new Error(message);
 }
 
@@ -70,6 +74,7 @@ export const CHANGED = "ika-changed";
 export interface Query<T> {
   data?: T;
   error?: string;
+  isDenied?: boolean;
   /** When `data` arrived, and when it counts as stale without a reply to the next request. */
   times?: { loaded: number; stale: number };
 }
@@ -111,7 +116,7 @@ export function useQuery<T>(route: string, query: Values = {}, pauseMs = 10_000,
         settle({ data, times: { loaded: Date.now(), stale: Date.now() + pauseMs + GRACE_MS } });
       },
       (error: unknown) => {
-        settle({ error: messageOf(error) }, error instanceof Unavailable);
+        settle({ error: messageOf(error), isDenied: error instanceof Denied }, error instanceof Unavailable);
       },
     );
     document.addEventListener(CHANGED, again);

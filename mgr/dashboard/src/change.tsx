@@ -47,7 +47,7 @@ export function Action<Name extends string>({ label, ...change }: Change<Name> &
   const click = (): void => {
     open(change);
   };
-  return <button type="button" class="action" data-action={label} onClick={click}>{label}</button>;
+  return <button type="button" class={change.danger ? "action destructive" : "action"} data-action={label} onClick={click}>{label}</button>;
 }
 
 /** A value that the user takes away, such as a new key. */

@@ -8,6 +8,17 @@ const BYTE_STEPS = [0, 1, 2, 3, 4].flatMap((power) => [1, 2, 5, 10, 20, 50, 100,
 
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
 
+/** uPlot would propose 1970 for no point, and a whole day for one. */
+function lastMinutes(plot) {
+  const end = plot.data?.[0]?.at(-1) ?? Date.now() / 1000;
+  return [end - SPAN_S, end];
+}
+
+/** Says in text what the time axis covers. */
+function noteSpan({ root, scales: { x } }) {
+  root.dataset.span = `${Math.round(x.min)} ${Math.round(x.max)}`;
+}
+
 function options(series, format, steps, width) {
   const axis = { stroke: colour("--soft"), grid: { stroke: colour("--line"), width: 1 }, ticks: { show: false } };
   const font = "11px system-ui, sans-serif";
@@ -17,7 +28,8 @@ function options(series, format, steps, width) {
     padding: [8, 8, 0, 0],
     legend: { show: false },
     cursor: { show: false },
-    scales: { y: { range: (_, low, high) => [0, Math.max(high * 1.1, 4)] }, x: { range: (_, low, high) => [high - SPAN_S, high] } },
+    scales: { y: { range: (_, low, high) => [0, Math.max(high * 1.1, 4)] }, x: { range: lastMinutes } },
+    hooks: { draw: [noteSpan] },
     axes: [
       { ...axis, font, size: 26, space: 70, values: (_, splits) => splits.map((at) => new Date(at * 1000).toTimeString().slice(0, 5)), incrs: [60, 120, 300] },
       { ...axis, font, size: 74, space: 34, values: (_, splits) => splits.map((value) => format(value, true)), ...(steps && { incrs: steps }) },

@@ -1,9 +1,8 @@
-// The overview's cards for the health checks, and for what the data survives.
+// The card of what the data survives, and of the health checks.
 import type { JSX } from "preact";
 import { useQuery } from "./api";
 import { Card } from "./parts.jsx";
 import type { Check, Snapshot } from "./snapshot";
-import { Loaded } from "./table";
 
 /** A reply of `ika why`. For a health check, `says` is "CODE: SUMMARY: MEANING". */
 interface Finding {
@@ -46,38 +45,24 @@ function Checks({ snapshot }: { snapshot: Snapshot }): JSX.Element {
   return <div class="checks">{snapshot.health.checks.map(describe)}</div>;
 }
 
+/** The line `survives` of `ika status`. */
+function Survives({ protection }: Pick<Snapshot, "protection">): JSX.Element {
+  // A cluster that survives no failure can meet its goal, but must not look safe.
+  const isSafe = protection?.goal_met === true && protection.survives.startsWith("any ");
+  const mood = protection ? (isSafe ? "clean" : "degraded") : "unknown";
+  return <p class="fine"><i class={`dot ${mood}`} /><span>Survives: <b id="survives">{protection?.survives ?? "unknown"}</b></span></p>;
+}
+
 export function Health({ snapshot, isStale }: { snapshot: Snapshot; isStale: boolean }): JSX.Element {
   const { status, checks } = snapshot.health;
   return (
-    <Card id="health" title="Health">
+    <Card id="health" title="Safety">
+      <Survives protection={isStale ? null : snapshot.protection} />
       {status === null && <p class="hint">Waiting for the monitors.</p>}
       {status !== null && checks.length === 0 && (
         <p class="fine"><i class={`dot ${isStale ? "unknown" : "clean"}`} />{isStale ? "The current health is unknown." : "All health checks pass."}</p>
       )}
       {checks.length > 0 && <Checks snapshot={snapshot} />}
-    </Card>
-  );
-}
-
-/** The lines `survives` and `backup` of `ika status`. */
-export function Protection({ snapshot, isStale }: { snapshot: Snapshot; isStale: boolean }): JSX.Element {
-  const protection = isStale ? null : snapshot.protection;
-  const backup = useQuery<{ summary: string; is_whole: boolean } | null>("/backup");
-  const line = (mood: string, text: string): JSX.Element => <><i class={`dot ${mood}`} />{text}</>;
-  // A cluster that survives no failure can meet its goal, but must not look safe.
-  const metMood = protection?.survives.startsWith("any ") ? "clean" : "unknown";
-  return (
-    <Card id="protection" title="Protection" wide>
-      <dl class="facts">
-        <dt>Survives</dt>
-        <dd id="survives">{protection ? line(protection.goal_met ? metMood : "degraded", protection.survives) : line("unknown", "unknown")}</dd>
-        <dt>Backup</dt>
-        <dd id="backup">
-          <Loaded query={backup}>{(status) => (status
-            ? line(status.is_whole ? "clean" : "degraded", status.summary)
-            : <>{line("unknown", "no schedule; create one with ")}<code>ika backup schedule</code></>)}</Loaded>
-        </dd>
-      </dl>
     </Card>
   );
 }

@@ -2,15 +2,14 @@ import { useContext, useState } from "preact/hooks";
 import { logout } from "./connection.js";
 import { Curves } from "./curves.jsx";
 import { CurrentDeployment } from "./deployment.ts";
-import { GatewayRow, Requests, useGateways } from "./gateways.tsx";
+import { GatewayRow, useGateways } from "./gateways.tsx";
 import { bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
-import { Health, Protection } from "./health.tsx";
+import { Health } from "./health.tsx";
 import { Sections } from "./sections.tsx";
 import { Stale } from "./stale.tsx";
 import { Pools, Tree } from "./tables.jsx";
-import { UserData } from "./user-data.tsx";
 
 const MOODS = { HEALTH_OK: "clean", HEALTH_WARN: "degraded", HEALTH_ERR: "stuck" };
 
@@ -37,23 +36,20 @@ export function Page(state) {
         <Top snapshot={snapshot} isLost={state.silentMs !== null} isStale={stale !== null} again={again} />
         {stale && <Stale id="stale" {...stale} />}
       </div>
-      <Sections session={session} snapshot={snapshot} isStale={stale !== null}>{snapshot && <Overview snapshot={snapshot} history={history} isStale={stale !== null} />}</Sections>
+      <Sections session={session} snapshot={snapshot} isStale={stale !== null}>{snapshot && <Cluster snapshot={snapshot} history={history} isStale={stale !== null} />}</Sections>
       {snapshot && <footer>ika {snapshot.version} · cluster {snapshot.cluster} · map epoch {snapshot.epoch}</footer>}
     </div>
   );
 }
 
-function Overview({ snapshot, history, isStale }) {
+function Cluster({ snapshot, history, isStale }) {
   const [deployment, gateways] = [useContext(CurrentDeployment), useGateways()];
   const isServer = deployment?.is_server ?? false;
   return (
-    <div class="grid" data-section="overview">
+    <>
       <Health snapshot={snapshot} isStale={isStale} />
       <Capacity snapshot={snapshot} isServer={isServer} />
       <Daemons snapshot={snapshot}>{deployment?.has_s3 && <GatewayRow query={gateways} isServer={isServer} />}</Daemons>
-      <UserData snapshot={snapshot} deployment={deployment} />
-      <Protection snapshot={snapshot} isStale={isStale} />
-      {deployment?.has_s3 && <Requests query={gateways} />}
       <Card id="io" title="OSD I/O" note="last five minutes" wide>
         <div class="pair">
           <Curves label="Throughput" history={history} format={bytesRate} binary series={[
@@ -80,7 +76,7 @@ function Overview({ snapshot, history, isStale }) {
       <Tree rows={snapshot.tree} />
       <Groups snapshot={snapshot} />
       <Pools rows={snapshot.pools} />
-    </div>
+    </>
   );
 }
 
@@ -118,7 +114,7 @@ function Top({ snapshot, isLost, isStale, again }) {
 function Capacity({ snapshot, isServer }) {
   const { total, used, stored, objects } = snapshot.capacity;
   return (
-    <Card id="capacity" title="Capacity" note={`${bytes(total)} raw`}>
+    <Card id="capacity" title="Raw capacity" note={`${bytes(total)} raw`}>
       <div class="figures">
         <Figure label="used" parts={bytesParts(used)} id="used" />
         {isServer && <Figure label="free" parts={bytesParts(Math.max(0, total - used))} />}

@@ -7,8 +7,11 @@ import { type Change, Dialog, OpenChange } from "./change";
 import { CurrentDeployment, type Deployment } from "./deployment";
 import { Activity } from "./sections/activity";
 import { Alerts } from "./sections/alerts";
+import { Backups } from "./sections/backups";
 import { Configuration } from "./sections/configuration";
 import { FileSystems } from "./sections/file-systems";
+import { Hardware } from "./sections/hardware";
+import { Home } from "./sections/home";
 import { Hosts } from "./sections/hosts";
 import { Images } from "./sections/images";
 import { Jobs } from "./sections/jobs";
@@ -20,35 +23,29 @@ import { S3 } from "./sections/s3";
 import { Users } from "./sections/users";
 import type { PageProps, SectionProps, Session, Snapshot } from "./snapshot";
 
-/** A section without a title has no tab. */
+/** The view of the section `cluster` is the caller's. */
 type Section<Props> = [name: string, title: string, view?: FunctionComponent<Props>];
+/** A tab opens its first section, and has a second row for the others. */
+type Tab<Props> = [title: string, sections: [Section<Props>, ...Section<Props>[]]];
 
-const SECTIONS: Section<SectionProps>[] = [
-  ["overview", "Overview"],
-  ["outlook", "Outlook", Outlook],
-  ["activity", "Activity", Activity],
-  ["hosts", "Hosts", Hosts],
-  ["pools", "Pools", Pools],
-  ["images", "Images", Images],
-  ["files", "File systems", FileSystems],
-  ["s3", "S3", S3],
-  ["jobs", "Jobs", Jobs],
-  ["alerts", "Alerts", Alerts],
-  ["log", "Log", Log],
-  ["configuration", "Configuration", Configuration],
-  ["users", "Users", Users],
-  ["keys", "", Keys],
+const HOME: Section<SectionProps> = ["overview", "Home", Home];
+
+const tabsOf = ({ role }: Session): Tab<SectionProps>[] => [
+  ["Home", [HOME]],
+  // A read-only user cannot list keys, and a section without a title has no link.
+  ["Buckets", [["s3", "Buckets", S3], ["keys", role === "admin" ? "Access keys" : "", Keys]]],
+  ["Images", [["images", "Images", Images]]],
+  ["Files", [["files", "Files", FileSystems]]],
+  ["Backups", [["backups", "Backups", Backups], ["jobs", "All jobs", Jobs]]],
+  ["Hardware", [["hardware", "Map", Hardware], ["hosts", "Hosts and disks", Hosts]]],
+  ["Settings", [["users", "Users", Users], ["alerts", "Alerts", Alerts], ["configuration", "Configuration", Configuration]]],
+  ["Advanced", [["cluster", "Daemons, PGs and CRUSH"], ["pools", "Pools", Pools], ["outlook", "Outlook", Outlook], ["activity", "Activity", Activity], ["log", "Log", Log]]],
 ];
 
-const S3_SECTIONS: Section<PageProps>[] = [["s3", "Buckets", S3], ["keys", "Access keys", Keys]];
+const OWN_BUCKETS: Section<PageProps> = ["s3", "Buckets", S3];
+const S3_TABS: Tab<PageProps>[] = [["Buckets", [OWN_BUCKETS]], ["Access keys", [["keys", "Access keys", Keys]]]];
 
-/** A server begins with its buckets. The pages of services that it does not run have no tab, but their URLs work. */
-function serverSections({ has_s3: hasS3, has_images: hasImages, has_file_systems: hasFileSystems }: Deployment, session: Session): Section<SectionProps>[] {
-  const first: Section<SectionProps>[] = hasS3 ? [["s3", "Buckets", S3], ["keys", session.role === "admin" ? "Access keys" : "", Keys]] : [];
-  const runs: Record<string, boolean> = { s3: hasS3, images: hasImages, files: hasFileSystems };
-  const others = SECTIONS.filter(([name]) => first.every(([other]) => other !== name));
-  return [...first, ...others.map(([name, title, view]): Section<SectionProps> => [name, runs[name] === false ? "" : title, view])];
-}
+const find = <Props,>(tabs: Tab<Props>[], wanted?: string): Section<Props> | undefined => tabs.flatMap(([, sections]) => sections).find(([name]) => name === wanted);
 
 function fragment(): string[] {
   try {
@@ -58,12 +55,18 @@ function fragment(): string[] {
   }
 }
 
-function Tabs<Props>({ sections, current, session }: { sections: Section<Props>[]; current?: string; session: Session }): JSX.Element {
+function Tabs<Props>({ tabs, current, session }: { tabs: Tab<Props>[]; current: string; session: Session }): JSX.Element {
+  const open = tabs.find(([, sections]) => sections.some(([name]) => name === current));
+  const siblings = open?.[1].filter(([, title]) => title) ?? [];
+  const link = (name: string, title: string, isCurrent: boolean): JSX.Element => <a key={name} href={`#/${name}`} aria-current={isCurrent ? "page" : undefined}>{title}</a>;
   return (
-    <div class="tabs" role="navigation">
-      {sections.map(([name, title]) => title && <a key={name} href={`#/${name}`} aria-current={name === current ? "page" : undefined}>{title}</a>)}
-      <span class="stretch" />
-      <span class="note" id="user">{session.user} · {session.role === "s3" ? "S3 user" : session.role}</span>
+    <div role="navigation">
+      <div class="tabs">
+        {tabs.map((tab) => link(tab[1][0][0], tab[0], tab === open))}
+        <span class="stretch" />
+        <span class="note" id="user">{session.user} · {session.role === "s3" ? "S3 user" : session.role}</span>
+      </div>
+      {siblings.length > 1 && <div class="subtabs">{siblings.map(([name, title]) => link(name, title, name === current))}</div>}
     </div>
   );
 }
@@ -74,28 +77,24 @@ interface PagesProps {
 }
 
 function S3UserPages({ wanted, page }: PagesProps): JSX.Element {
-  const [name, , View] = S3_SECTIONS.find(([other]) => other === wanted) ?? S3_SECTIONS[0] ?? [];
+  const [name, , View] = find(S3_TABS, wanted) ?? OWN_BUCKETS;
   return (
     <>
-      <Tabs sections={S3_SECTIONS} current={name} session={page.session} />
+      <Tabs tabs={S3_TABS} current={name} session={page.session} />
       <div class="grid" data-section={name}>{View && <View {...page} />}</div>
     </>
   );
 }
 
-function ClusterPages({ wanted, page, snapshot, isStale, overview }: PagesProps & { snapshot: Snapshot; isStale: boolean; overview: ComponentChildren }): JSX.Element {
-  const { data, error } = useQuery<Deployment>("/deployment", {}, 60_000);
-  // Without the monitors, the overview shows the cause.
-  const isKnown = data !== undefined || error !== undefined || isStale;
-  const sections = data?.is_server ? serverSections(data, page.session) : SECTIONS;
-  const [name, , View] = sections.find(([other]) => other === wanted) ?? (isKnown ? sections[0] : undefined) ?? [];
+function ClusterPages({ wanted, page, snapshot, isStale, cluster }: PagesProps & { snapshot: Snapshot; isStale: boolean; cluster: ComponentChildren }): JSX.Element {
+  const { data } = useQuery<Deployment>("/deployment", {}, 60_000);
+  const tabs = tabsOf(page.session);
+  const [name, , View] = find(tabs, wanted) ?? HOME;
   return (
-    <>
-      <Tabs sections={isKnown ? sections : []} current={name} session={page.session} />
-      {View && <div class="grid" data-section={name}><View {...page} snapshot={snapshot} /></div>}
-      {name === "overview" && <CurrentDeployment.Provider value={data}>{overview}</CurrentDeployment.Provider>}
-      {name === undefined && <p class="waiting">Loading …</p>}
-    </>
+    <CurrentDeployment.Provider value={data}>
+      <Tabs tabs={tabs} current={name} session={page.session} />
+      <div class="grid" data-section={name}>{View ? <View {...page} snapshot={snapshot} isStale={isStale} /> : cluster}</div>
+    </CurrentDeployment.Provider>
   );
 }
 
@@ -117,7 +116,7 @@ export function Sections({ session, snapshot, isStale, children }: { session: Se
   };
   return (
     <OpenChange.Provider value={session.role === "read-only" ? undefined : setChange}>
-      {snapshot ? <ClusterPages wanted={wanted} page={page} snapshot={snapshot} isStale={isStale} overview={children} /> : <S3UserPages wanted={wanted} page={page} />}
+      {snapshot ? <ClusterPages wanted={wanted} page={page} snapshot={snapshot} isStale={isStale} cluster={children} /> : <S3UserPages wanted={wanted} page={page} />}
       {change && <Dialog change={change} close={close} />}
     </OpenChange.Provider>
   );

@@ -10,6 +10,7 @@ export interface Osd {
   total: number;
   used: number;
   pgs: number;
+  slow_ops: number;
 }
 
 export interface TreeRow {
@@ -57,6 +58,7 @@ export interface Snapshot {
   health: { status: string | null; checks: Check[] };
   protection: { survives: string; goal_met: boolean } | null;
   flags: string[];
+  monitors: { address: string }[];
   capacity: { total: number; used: number };
   tree: TreeRow[];
   pools: Pool[];
@@ -85,4 +87,5 @@ export interface PageProps {
 /** The pages of the cluster also get its snapshot, which S3 users do not have. */
 export interface SectionProps extends PageProps {
   snapshot: Snapshot;
+  isStale: boolean;
 }

@@ -94,13 +94,13 @@ export function Table<Row>({ rows, columns, empty = "None.", largestFirst, isPag
         <input type="search" aria-label="Search the table" placeholder="Search" spellcheck={false} value={search} onInput={(event) => { setSearch(event.currentTarget.value); setPage(0); }} />
       )}
       <div class="scroll">
-        <table>
+        <table class={rows.length < SEARCHED_ROWS_MIN ? "rows short" : "rows"}>
           <thead>
             <tr>{columns.map((column, index) => <Heading key={index} column={column} order={order} sort={(next) => { setOrder(next); setPage(0); }} />)}</tr>
           </thead>
           <tbody>
             {shown.map((row, index) => (
-              <tr key={index}>{columns.map(([, cell, kind], column) => <td key={column} class={kind}>{cell(row)}</td>)}</tr>
+              <tr key={index}>{columns.map(([title, cell, kind], column) => <td key={column} class={kind} data-label={isTitle(title) ? title : undefined}>{cell(row)}</td>)}</tr>
             ))}
           </tbody>
         </table>

@@ -1,4 +1,4 @@
-// The overview's cards of buckets, images and volumes.
+// The first page's cards of buckets, images and volumes.
 import type { JSX } from "preact";
 import { useQuery } from "./api";
 import type { Deployment } from "./deployment";

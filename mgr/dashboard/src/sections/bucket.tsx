@@ -4,6 +4,7 @@ import { path } from "../api";
 import { BucketKeys } from "./bucket-keys";
 import { BucketSettings } from "./bucket-settings";
 import { Objects, Versions } from "./objects";
+import { PublicMark } from "./public-mark";
 
 const VIEWS: [name: string, title: string][] = [["", "Objects"], ["versions", "Versions"], ["keys", "Keys"], ["settings", "Settings"]];
 
@@ -14,7 +15,7 @@ export function Bucket({ bucket, prefix, view, isAdmin }: { bucket: string; pref
     <>
       <div class="heading">
         <span class="crumbs">
-          <a href="#/s3">Buckets</a> / {link("", bucket)}
+          <a href="#/s3">Buckets</a> / {link("", bucket)}<PublicMark bucket={bucket} />
           {parts.map((part, index) => <> / {link(`${parts.slice(0, index + 1).join("/")}/`, part)}</>)}
         </span>
         <span class="switch">

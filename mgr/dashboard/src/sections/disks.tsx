@@ -92,13 +92,16 @@ export function RemoveOsd({ osd, host, hosts }: { osd: Osd; host: Host; hosts: H
   );
 }
 
+/** The block device, or else the directory that the operator has given for the OSD's file. */
+export const placeOf = (device: Device): string => device.path.replace(/(.)\/osd(\.\d+|-[-0-9a-f]{36})\/block$/, "$1");
+
 export function DeviceName({ device }: { device?: Device }): JSX.Element | null {
   if (!device) return null;
   const { smart } = device;
   const problem = smart && smart.state !== "good" && (
     <span class={`badge small ${smart.state === "failing" ? "stuck" : "degraded"}`}>SMART {smart.state}: {smart.cause}</span>
   );
-  return <>{device.path} <em>{device.model}</em> {problem}</>;
+  return <>{placeOf(device)} <em>{device.model}</em> {problem}</>;
 }
 
 export function Daemons({ host }: { host: Host }): JSX.Element {

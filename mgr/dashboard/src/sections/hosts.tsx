@@ -36,7 +36,7 @@ function Mark({ osds, name, direction }: { osds: Osd[]; name: string; direction:
   return <Action label={`Mark ${direction}`} title={`Mark ${name} ${direction}`} effect={() => dryRun(route)} apply={() => post(route)} />;
 }
 
-function HostCard({ name, osds, managed }: { name: string; osds: Osd[]; managed: Host[] }): JSX.Element {
+export function HostCard({ name, osds, managed }: { name: string; osds: Osd[]; managed: Host[] }): JSX.Element {
   const host = managed.find((other) => other.name === name);
   const state = host?.request.state;
   const note = (

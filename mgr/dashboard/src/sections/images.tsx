@@ -26,7 +26,8 @@ export function ImagesCut({ images }: { images: Image[] }): JSX.Element | null {
 
 export function Images({ snapshot }: SectionProps): JSX.Element {
   const query = useQuery<Image[]>("/images", {}, 30_000);
-  const pools = snapshot.pools.map((pool) => pool.name);
+  // The names of the pools of S3 and of jobs begin with a dot.
+  const pools = snapshot.pools.map((pool) => pool.name).filter((name) => !name.startsWith("."));
   const available = (name: string): string => bytes(snapshot.pools.find((pool) => pool.name === name)?.available ?? 0);
   const create = (
     <Action
@@ -44,9 +45,9 @@ export function Images({ snapshot }: SectionProps): JSX.Element {
     />
   );
   return (
-    <Card id="images" title="Block images" note={create} wide>
+    <Card id="images" title="Block images" note={pools.length > 0 && create} wide>
       <Loaded query={query}>{(images) => (
-        <Table rows={images} empty="No images." columns={[
+        <Table rows={images} empty={pools.length > 0 ? "No images." : "No images. The command ika image create disk1 --size 10G creates the first one, with its pool."} columns={[
           ["Name", (image) => `${image.pool}/${image.name}`],
           bytesColumn("Size", (image: Image) => image.size),
           ["Snapshots", (image) => image.snapshots, "number"],

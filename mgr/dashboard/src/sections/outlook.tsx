@@ -32,6 +32,13 @@ interface PoolDurability {
   annual_loss_probability: number;
 }
 
+const ROUNDED = new Intl.NumberFormat("en", { notation: "compact", compactDisplay: "long", maximumSignificantDigits: 2 });
+
+function odds(probability: number): string {
+  if (probability >= 0.1) return percent(probability, 1);
+  return probability < 1e-12 ? "less than 1 in a trillion" : `1 in ${ROUNDED.format(1 / probability)}`;
+}
+
 function Durability(): JSX.Element {
   const query = useQuery<{ annual_failure_rate: number; recovery_speed: Speed; pools: PoolDurability[] }>("/durability");
   const badge = (failures: number): JSX.Element => (
@@ -46,7 +53,7 @@ function Durability(): JSX.Element {
             ["OSDs", (pool) => <>{badge(pool.osd_failures)} {pool.recovering && "among "}{pool.osds.map((osd) => `osd.${String(osd)}`).join(", ")}</>],
             ["Hosts", (pool) => <>{badge(pool.hosts.length)} {pool.hosts.join(", ")}</>],
             ["Repair time", (pool) => age(pool.repair_seconds * 1000), "number", (pool) => pool.repair_seconds],
-            ["Yearly loss probability", (pool) => pool.annual_loss_probability.toExponential(1), "number", (pool) => pool.annual_loss_probability],
+            ["Yearly risk of a loss", (pool) => odds(pool.annual_loss_probability), "number", (pool) => pool.annual_loss_probability],
           ]} />
           <p class="hint">
             For independent disk failures at {percent(report.annual_failure_rate, 1)} a year. Recovery speed: {speed(report.recovery_speed)}.

@@ -8,6 +8,7 @@ import type { BucketUsage, PageProps } from "../snapshot";
 import { type Column, Loaded, Table, bytesColumn, countColumn, dateColumn } from "../table";
 import { Bucket } from "./bucket";
 import { createKey } from "./keys";
+import { PublicMark } from "./public-mark";
 
 interface User {
   name: string;
@@ -41,7 +42,7 @@ function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<U
   return (
     <Loaded query={useQuery<Usage[]>("/s3/buckets", {}, 30_000, getAll)}>{(rows) => (
       <Table rows={rows} empty="No buckets." columns={[
-        ["Name", ({ name }) => (mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name)],
+        ["Name", ({ name }) => <>{mayBrowse ? <a href={path`#/s3/${name}`}>{name}</a> : name}<PublicMark bucket={name} /></>],
         ...usage,
         ...(rows.some((bucket) => bucket.current_bytes !== undefined) ? PARTS : []),
         dateColumn("Created", (bucket: Usage) => bucket.created_ms),
@@ -49,6 +50,7 @@ function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<U
           <Action
             label="Remove"
             title={`Remove bucket ${name}`}
+            danger
             effect={() => (objects ? `The bucket has ${count(objects)} objects, so it will not be removed.` : "If the bucket is empty, its name becomes free.")}
             apply={() => remove(path`/s3/buckets/${name}`)}
           />

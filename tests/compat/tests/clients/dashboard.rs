@@ -2,8 +2,10 @@
 
 mod accounts;
 mod alerts;
+mod backups;
 mod changes;
 mod gray_failures;
+mod hardware;
 mod hosts;
 mod identity_provider;
 mod objects;
@@ -130,8 +132,9 @@ async fn sign_in(browser: &Browser, cluster: &TestCluster, url: &str) -> Result<
     browser.run("document.querySelector('#password').value = ''").await?;
     browser.type_into("#password", &format!("{}\u{e007}", cluster.dashboard_password()?)).await?;
     browser.wait_until("document.querySelector('#status')?.textContent === 'HEALTH_OK'").await?;
+    page::has_text(browser, "[data-section=overview] #survives", "any 1 disk").await?;
+    page::go(browser, "cluster").await?;
     browser.wait_until("document.querySelector('#osds')?.textContent.startsWith('3 of 3 up')").await?;
-    page::has_text(browser, "#survives", "any 1 disk").await?;
     let errors = browser.console_errors().await?;
     ensure!(errors.is_empty(), "{errors:?}");
     Ok(())
@@ -231,6 +234,7 @@ async fn hand_over(browser: &Browser, cluster: &TestCluster, client: &Cluster, u
         browser.open(url).await?;
         browser.wait_until(&format!("location.href === '{other}'")).await?;
         // Ports do not tell cookies apart, and any manager knows the signature: still signed in.
+        page::go(browser, "cluster").await?;
         browser.wait_until("document.querySelector('#osds')?.textContent.startsWith('3 of 3 up')").await?;
         Ok(())
     }

@@ -9,7 +9,7 @@ use tests_daemons::TestCluster;
 
 use super::{
     OSD_BYTES,
-    page::{FILE_NAME, call, change, click, go, preview, refused, shows, sign_in, take_pictures},
+    page::{FILE_NAME, call, change, click, fits_a_phone, go, preview, refused, shows, sign_in, take_pictures},
     url_of,
 };
 
@@ -54,6 +54,7 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
     check_index_pool_stays(&browser, &cluster).await?;
     check_data_pool_stays(&browser, &cluster).await?;
 
+    super::hardware::check(&browser).await?;
     go(&browser, "hosts").await?;
     change(&browser, "[data-osd='3'] [data-action='Mark out']", &[], "PGs will move").await?;
     ensure!(client.refresh_map().await?.in_osds().count() == 3);
@@ -63,25 +64,7 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
     go(&browser, "log").await?;
     shows(&browser, r#"audit: user admin from 127.0.0.1: POST /api/v1/osds/{ids}/out {"ids":"3"}"#).await?;
 
-    for section in [
-        "outlook",
-        "activity",
-        "hosts",
-        "pools",
-        "images",
-        "files",
-        "s3",
-        "s3/photos",
-        "jobs",
-        "log",
-        "configuration",
-        "users",
-    ] {
-        go(&browser, section).await?;
-        let refusal = browser.value("document.querySelector('.refusal')?.textContent").await?;
-        ensure!(refusal.is_null(), "{section}: {refusal}");
-        take_pictures(&browser, &section.replace('/', "-")).await?;
-    }
+    check_sections(&browser).await?;
     let errors = browser.console_errors().await?;
     ensure!(errors.is_empty(), "{errors:?}");
 
@@ -98,6 +81,38 @@ async fn an_admin_changes_the_cluster_and_others_cannot() -> Result<()> {
         ensure!(browser.value(&format!("{call}.then((reply) => reply.status)")).await? == 403, "{route}");
     }
     ensure!(client.refresh_map().await?.flags.names().next().is_none(), "a refused request set a flag");
+    Ok(())
+}
+
+/// Each address, which includes all of earlier releases, opens its page below the right tab.
+async fn check_sections(browser: &Browser) -> Result<()> {
+    for (tab, sections) in [
+        ("Home", "overview"),
+        ("Buckets", "s3 s3/photos s3/photos//settings keys"),
+        ("Images", "images"),
+        ("Files", "files"),
+        ("Backups", "backups jobs"),
+        ("Hardware", "hardware hosts"),
+        ("Settings", "users alerts configuration"),
+        ("Advanced", "cluster pools outlook activity log"),
+    ] {
+        for section in sections.split(' ') {
+            go(browser, section).await?;
+            ensure!(
+                browser.value("document.querySelector('.tabs [aria-current]').textContent").await? == tab,
+                "{section}"
+            );
+            let refusal = browser.value("document.querySelector('.refusal')?.textContent").await?;
+            ensure!(refusal.is_null(), "{section}: {refusal}");
+            take_pictures(browser, &section.replace('/', "-")).await?;
+            fits_a_phone(browser, &section.replace('/', "-")).await?;
+        }
+    }
+    go(browser, "outlook").await?;
+    let risks = "[...document.querySelectorAll('#durability tbody td:last-child')].map((cell) => cell.textContent)";
+    let is_plain =
+        format!("{risks}.length > 0 && {risks}.every((risk) => /^((less than )?1 in [^-+]+|\\d+ %)$/.test(risk))");
+    ensure!(browser.value(&is_plain).await? == true, "{}", browser.value(risks).await?);
     Ok(())
 }
 

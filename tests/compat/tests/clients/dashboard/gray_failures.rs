@@ -12,7 +12,7 @@ use tokio::{
 };
 
 use super::{
-    page::{has_text, sign_in, take_pictures},
+    page::{go, has_text, sign_in, take_pictures},
     url_of,
 };
 use crate::{fs::fixture::can_mount, libraries::source};
@@ -66,6 +66,7 @@ async fn the_overview_names_a_stalling_disk_as_ika_why_does() -> Result<()> {
     let disk = StallingDisk::mount(&cluster, "osd.2").await?;
     browser.open(&url).await?;
     sign_in(&browser, "admin", &cluster.dashboard_password()?).await?;
+    go(&browser, "cluster").await?;
 
     let mut load = Command::new(cluster.program());
     load.args(["object", "-p", "test", "bench", "300", "write", "-b", "4096", "-t", "2"]);

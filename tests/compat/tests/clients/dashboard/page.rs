@@ -150,3 +150,15 @@ pub async fn take_pictures(browser: &Browser, name: &str) -> Result<()> {
     }
     Ok(())
 }
+
+/// Neither the page nor a table scrolls sideways at the width of a phone.
+pub async fn fits_a_phone(browser: &Browser, name: &str) -> Result<()> {
+    browser.show_as(390, 844, Scheme::Light).await?;
+    let fits = "[document.documentElement, ...document.querySelectorAll('.scroll:has(.rows)')]\
+        .every((element) => element.scrollWidth <= element.clientWidth)";
+    browser.wait_until(fits).await.with_context(|| format!("{name} is wider than a phone"))?;
+    if let Some(directory) = std::env::var_os("IKA_PICTURES") {
+        browser.picture(&Path::new(&directory).join(format!("{name}-phone.png"))).await?;
+    }
+    browser.show_as(1280, 860, Scheme::Light).await
+}

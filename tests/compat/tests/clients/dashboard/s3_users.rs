@@ -185,8 +185,9 @@ async fn check_limits(browser: &Browser, bob: &Curl<'_>) -> Result<()> {
     let (_, description) = call(browser, "GET", "openapi.json", NONE).await?;
     let mut refused = 0;
     for (path, methods) in description["paths"].as_object().context("paths")? {
-        let is_own =
-            ["/s3/buckets", "/s3/bucket-keys", "/s3/keys", "/s3/endpoint"].iter().any(|own| path.starts_with(own));
+        let is_own = ["/s3/buckets", "/s3/bucket-keys", "/s3/keys", "/s3/endpoint", "/s3/public"]
+            .iter()
+            .any(|own| path.starts_with(own));
         for method in methods.as_object().context("methods")?.keys().filter(|_| !is_own) {
             let route = path[1..].replace(['{', '}'], "");
             ensure!(status(browser, &method.to_uppercase(), &route, NONE).await? == 403, "{method} {path}");

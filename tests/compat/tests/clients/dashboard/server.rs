@@ -105,20 +105,16 @@ impl Server {
 }
 
 #[tokio::test]
-async fn a_server_opens_on_its_buckets_and_makes_limited_keys() -> Result<()> {
+async fn a_server_opens_on_its_home_page_and_makes_limited_keys() -> Result<()> {
     let tools = Tools::new()?;
     let Some(curl) = tools.find(Tool::Curl) else { return Ok(()) };
     let server = Server::start().await?;
     // This user comes before `root` in the list of owners.
     let ada = server.json(&["s3", "env", "--user", "ada"])?;
     let Some(browser) = server.browser(&tools).await? else { return Ok(()) };
+    check_home(&browser, &server).await?;
+    go(&browser, "s3").await?;
     has_text(&browser, "#s3-buckets", "No buckets").await?;
-    let tabs = "[...document.querySelectorAll('.tabs a')].map((tab) => tab.textContent).join()";
-    let shown = browser.value(tabs).await?;
-    ensure!(
-        shown == "Buckets,Access keys,Overview,Outlook,Activity,Hosts,Pools,Jobs,Alerts,Log,Configuration,Users",
-        "{shown}"
-    );
 
     // Each change makes the page read the services again.
     server.run(&["osd", "pool", "create", "disks", "1"])?;
@@ -127,8 +123,10 @@ async fn a_server_opens_on_its_buckets_and_makes_limited_keys() -> Result<()> {
     ensure!(status(&browser, "POST", "s3/buckets", json!({ "bucket": "logs" })).await? == 200);
     let (_, buckets) = call(&browser, "GET", "s3/buckets", Value::Null).await?;
     ensure!(buckets["result"][0]["owner"] == "root" && buckets["result"][1]["owner"] == "root", "{buckets}");
-    browser.wait_until(&format!("{tabs}.includes('Pools,Images,Jobs')")).await?;
     take_pictures(&browser, "server-buckets").await?;
+    go(&browser, "overview").await?;
+    has_text(&browser, "#image-totals", "0images").await?;
+    check_public_mark(&browser).await?;
 
     super::alerts::check(&browser, &server).await?;
     check_protection(&browser, &server).await?;
@@ -136,6 +134,62 @@ async fn a_server_opens_on_its_buckets_and_makes_limited_keys() -> Result<()> {
     let text = |name: &str| ada[name].as_str().unwrap_or_default();
     let ada = server.client(&curl, text("AWS_ACCESS_KEY_ID"), text("AWS_SECRET_ACCESS_KEY"));
     check_keys_of_an_s3_user(&browser, &ada, &foreign).await
+}
+
+async fn check_home(browser: &Browser, server: &Server) -> Result<()> {
+    has_text(browser, "[data-section=overview] .card #usable", "free for data").await?;
+    let tabs = browser.value("[...document.querySelectorAll('.tabs a')].map((tab) => tab.textContent).join()").await?;
+    ensure!(tabs == "Home,Buckets,Images,Files,Backups,Hardware,Settings,Advanced", "{tabs}");
+    let address = format!("http://127.0.0.1:{}", server.s3_port);
+    browser.wait_until(&format!("document.querySelector('[data-copyable=S3]')?.value === '{address}'")).await?;
+    // Other tests write to the same file system, so the figure changes.
+    let is_that_of_status = async || {
+        let scale =
+            "1024 ** ['B', 'KiB', 'MiB', 'GiB', 'TiB'].indexOf(document.querySelector('#usable small').textContent)";
+        let shown =
+            browser.value(&format!("parseFloat(document.querySelector('#usable b').textContent) * {scale}")).await?;
+        let usable = server.json(&["status"])?["usable"]["avail_bytes"].as_f64().context("no usable space")?;
+        ensure!((shown.as_f64().context("no figure")? / usable - 1.0).abs() < 0.02, "{shown} differs from {usable}");
+        Ok(())
+    };
+    eventually_within("the page shows the usable space", PATIENCE, is_that_of_status).await?;
+
+    go(browser, "hardware").await?;
+    let directory = json!(server.data());
+    browser.wait_until(&format!("document.querySelector('.disk-row .place')?.textContent === {directory}")).await?;
+    click(browser, ".disk-row").await?;
+    has_text(browser, "#prediction", "Data is lost").await?;
+    take_pictures(browser, "server-hardware").await?;
+
+    // The charts of requests begin without a point whenever the page opens, and then have one.
+    let spans = "new Promise((done) => {
+        const ends = [];
+        location.hash = '#/overview';
+        const timer = setInterval(() => {
+            const span = document.querySelector('#s3-requests [data-span]')?.dataset.span.split(' ');
+            if (span) ends.push(span[1] - span[0] === 300 && Math.abs(span[1] - Date.now() / 1000) < 60);
+            if (ends.length === 60) clearInterval(timer), done(ends.every(Boolean));
+        }, 50);
+    })";
+    ensure!(browser.value(spans).await? == true, "a time axis does not show the last five minutes");
+    Ok(())
+}
+
+async fn check_public_mark(browser: &Browser) -> Result<()> {
+    go(browser, "s3/logs//settings").await?;
+    change(browser, "[data-action='Make public'].destructive", &[], "without a key").await?;
+    has_text(browser, ".crumbs [data-public=logs]", "public").await?;
+    go(browser, "s3").await?;
+    has_text(browser, "#s3-buckets [data-public=logs]", "public").await?;
+    ensure!(browser.value("document.querySelectorAll('#s3-buckets .mark').length").await? == 1);
+    take_pictures(browser, "server-public").await?;
+    let (_, reply) = call(browser, "GET", "s3/public?buckets=logs,photos,absent", Value::Null).await?;
+    ensure!(reply["result"] == json!({ "logs": true, "photos": false, "absent": null }), "{reply}");
+    for (count, expected) in [(50, 200), (51, 400)] {
+        let route = format!("s3/public?buckets={}", vec!["logs"; count].join(","));
+        ensure!(status(browser, "GET", &route, Value::Null).await? == expected, "{count}");
+    }
+    Ok(())
 }
 
 /// The overview has the lines `survives` and `backup` of `ika status`.
@@ -154,7 +208,7 @@ async fn check_protection(browser: &Browser, server: &Server) -> Result<()> {
     let is_shown = async || {
         go(browser, "jobs").await?;
         go(browser, "overview").await?;
-        let shown = browser.value("document.querySelector('#backup').textContent").await?;
+        let shown = browser.value("document.querySelector('#backup').textContent.replace('Backed up: ', '')").await?;
         let summary = server.json(&["status"])?["backup"]["summary"].take();
         // The age in the middle of the line changes.
         let start = |line: &Value| line.as_str().and_then(|line| line.split([',', ';']).next()).map(str::to_owned);
@@ -214,6 +268,8 @@ async fn check_keys_of_an_s3_user(browser: &Browser, ada: &Curl<'_>, foreign: &s
     sign_out(browser).await?;
     super::s3_users::sign_in(browser, &ada.access, &ada.secret, "ada").await?;
     change(browser, "[data-action='Create bucket']", &[("bucket", "notes")], "private").await?;
+    let (_, reply) = call(browser, "GET", "s3/public?buckets=logs,notes", Value::Null).await?;
+    ensure!(reply["result"] == json!({ "logs": null, "notes": false }), "{reply}");
     go(browser, "keys").await?;
     shows(browser, "No limited keys").await?;
     ensure!(status(browser, "POST", "s3/bucket-keys", json!({ "bucket": "logs" })).await? == 403);

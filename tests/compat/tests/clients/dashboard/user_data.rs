@@ -42,11 +42,12 @@ async fn a_server_shows_its_users_data_and_requests() -> Result<()> {
     has_text(&browser, "#buckets", "2buckets30objects300Bstored").await?;
     has_text(&browser, "#image-totals", "disk1 1.00 GiB").await?;
     has_text(&browser, "#volume-totals", "home").await?;
-    has_text(&browser, "#gateways", "s3.one").await?;
     has_text(&browser, "#client-errors", "1client").await?;
     has_text(&browser, "#uploaded", "300B").await?;
-    ensure!(browser.value("document.querySelector('#capacity').textContent.includes('objects')").await? == false);
     take_pictures(&browser, "server-data").await?;
+    go(&browser, "cluster").await?;
+    has_text(&browser, "#gateways", "s3.one").await?;
+    ensure!(browser.value("document.querySelector('#capacity').textContent.includes('objects')").await? == false);
     go(&browser, "activity").await?;
     has_text(&browser, "#s3-operations tbody tr", "PutObject30").await?;
     has_text(&browser, "#s3-errors", "NoSuchKey1").await?;
@@ -64,13 +65,14 @@ async fn a_server_shows_its_users_data_and_requests() -> Result<()> {
     run(std::process::Command::new(program()?).args(["down", "--only", "s3.one", "--data"]).arg(server.data()))?;
     go(&browser, "overview").await?;
     has_text(&browser, "#s3-requests", "s3.one is not counted").await?;
+    go(&browser, "cluster").await?;
     has_text(&browser, "#gateways", "not running").await?;
     check_other_user(&browser, &server).await
 }
 
 async fn check_tables(browser: &Browser) -> Result<()> {
     let begins_with = async |name: &str| {
-        browser.wait_until(&format!("document.querySelector('#s3-buckets td')?.textContent === '{name}'")).await
+        browser.wait_until(&format!("document.querySelector('#s3-buckets td a')?.textContent === '{name}'")).await
     };
     browser.run(MANY_BUCKETS).await?;
     go(browser, "s3").await?;
