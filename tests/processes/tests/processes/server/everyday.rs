@@ -48,7 +48,7 @@ fn check_public_bucket(root: &Path) -> Result<()> {
     is_refused(root, "ika s3 bucket public bucket", "has another policy")
 }
 
-fn check_completion(root: &Path) -> Result<()> {
+async fn check_completion(root: &Path) -> Result<()> {
     bash(root, "ika completions bash >completions")?;
     for (words, offered) in [
         ("s3 bucket public b", "bucket"),
@@ -59,11 +59,14 @@ fn check_completion(root: &Path) -> Result<()> {
     ] {
         let complete =
             r#"COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _ika_with_names ika "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}""#;
-        let found = bash(
-            root,
-            &format!("set +e; . ./completions; COMP_WORDS=(ika {words}); {complete}; echo ${{COMPREPLY[*]}}"),
-        )?;
-        ensure!(found.trim() == offered, "{words}: {found}");
+        let line = format!("set +e; . ./completions; COMP_WORDS=(ika {words}); {complete}; echo ${{COMPREPLY[*]}}");
+        // A completion gives up if the cluster is slow.
+        eventually("the name is offered", || {
+            let found = bash(root, &line)?;
+            ensure!(found.trim() == offered, "{words}: {found}");
+            Ok(())
+        })
+        .await?;
     }
     Ok(())
 }
@@ -90,7 +93,7 @@ fn a_bucket_is_published_measured_completed_and_read_from_its_backup() -> Result
             Ok(())
         })
         .await?;
-        check_completion(root)?;
+        check_completion(root).await?;
 
         bash(root, "echo a long passphrase >passphrase && ika remote add safe $PWD/safe --passphrase-file passphrase")?;
         bash(root, "ika backup create safe bucket:bucket && ika backup get safe bucket:bucket site/page page")?;
