@@ -72,7 +72,7 @@ impl FileSystem {
     /// Returns the value of an xattr, or fails with `ENODATA`. ACLs have the kernel's binary format.
     pub async fn get_xattr(&self, id: InodeId, name: &[u8], caller: &Credentials) -> Result<Vec<u8>> {
         if name.starts_with(b"ceph.") {
-            return Box::pin(self.virtual_xattr(id, name, caller)).await.map(|number| number.to_string().into_bytes());
+            return Box::pin(self.virtual_xattr(id, name, caller)).await.map(String::into_bytes);
         }
         let inode = self.peek(id).await?;
         match name {

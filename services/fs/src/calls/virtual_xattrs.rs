@@ -3,17 +3,18 @@
 use std::collections::HashSet;
 
 use mds_state::{
-    Credentials, Errno, FileKind, ROOT,
+    Credentials, Errno, FileKind, ROOT, Timestamp,
     protocol::{Operation, Outcome},
 };
 
 use crate::{FileSystem, InodeId, Result};
 
-#[derive(Default)]
 struct Totals {
     files: u64,
     directories: u64,
     bytes: u64,
+    /// The latest change time in the tree.
+    changed: Timestamp,
 }
 
 /// `None` if another client has removed the inode during the walk.
@@ -26,17 +27,18 @@ fn unless_removed<T>(outcome: Result<T>) -> Result<Option<T>> {
 
 impl FileSystem {
     /// The value of an xattr in the namespace `ceph.`, which no inode stores.
-    pub(super) async fn virtual_xattr(&self, id: InodeId, name: &[u8], user: &Credentials) -> Result<u64> {
+    pub(super) async fn virtual_xattr(&self, id: InodeId, name: &[u8], user: &Credentials) -> Result<String> {
         if self.peek(id).await?.kind != FileKind::Directory {
             return Err(Errno::ENODATA);
         }
-        let select: fn(Totals) -> u64 = match name {
-            b"ceph.dir.rbytes" => |totals| totals.bytes,
-            b"ceph.dir.rfiles" => |totals| totals.files,
-            b"ceph.dir.rsubdirs" => |totals| totals.directories,
-            b"ceph.dir.rentries" => |totals| totals.files + totals.directories,
+        let select: fn(Totals) -> String = match name {
+            b"ceph.dir.rbytes" => |totals| totals.bytes.to_string(),
+            b"ceph.dir.rfiles" => |totals| totals.files.to_string(),
+            b"ceph.dir.rsubdirs" => |totals| totals.directories.to_string(),
+            b"ceph.dir.rentries" => |totals| (totals.files + totals.directories).to_string(),
+            b"ceph.dir.rctime" => |totals| format!("{}.{:09}", totals.changed.seconds, totals.changed.nanoseconds),
             b"ceph.quota.max_bytes" if id.number() == ROOT && id.snapshot == InodeId::LIVE => {
-                return self.quota(id).await;
+                return self.quota(id).await.map(|bytes| bytes.to_string());
             }
             _ => return Err(Errno::ENODATA),
         };
@@ -53,20 +55,20 @@ impl FileSystem {
 
     /// As in Ceph, the directory counts itself, and a file with several links counts once.
     async fn totals(&self, top: InodeId, user: &Credentials) -> Result<Totals> {
-        let (mut totals, mut linked) = (Totals { directories: 1, ..Totals::default() }, HashSet::new());
-        let mut pending = vec![(top, 0)];
+        let mut totals = Totals { files: 0, directories: 1, bytes: 0, changed: self.getattr(top).await?.ctime };
+        let (mut pending, mut linked) = (vec![(top, 0)], HashSet::new());
         while let Some((directory, position)) = pending.pop() {
             let page = unless_removed(self.read_dir(directory, position, user).await)?.unwrap_or_default();
             pending.extend(page.last().map(|last| (directory, last.next)));
             for entry in page.iter().filter(|entry| entry.name != b"." && entry.name != b"..") {
-                if entry.kind == FileKind::Directory {
+                let Some(attr) = unless_removed(self.getattr(entry.id).await)? else { continue };
+                totals.changed = totals.changed.max(attr.ctime);
+                if attr.kind == FileKind::Directory {
                     totals.directories += 1;
                     pending.push((entry.id, 0));
-                } else if let Some(file) = unless_removed(self.getattr(entry.id).await)?
-                    && (file.nlink == 1 || linked.insert(file.id))
-                {
+                } else if attr.nlink == 1 || linked.insert(attr.id) {
                     totals.files += 1;
-                    totals.bytes = totals.bytes.saturating_add(file.size);
+                    totals.bytes = totals.bytes.saturating_add(attr.size);
                 }
             }
         }

@@ -203,6 +203,23 @@ async fn flags_bind_the_superuser_on_every_mount_but_not_a_copier() {
 }
 
 #[tokio::test]
+async fn rctime_is_the_latest_change_time_in_a_tree() {
+    let harness = Harness::start().await;
+    let (fs, other) = (harness.mount().await, harness.mount().await);
+    let top = mkdir(&fs, "/top").await.unwrap();
+    mkdir(&fs, "/top/d").await.unwrap();
+    put(&fs, "/top/d/f", "text").await.unwrap();
+    let mut latest = Timestamp::default();
+    for path in ["/top/d/f", "/top/d", "/top"] {
+        let (id, private) = (stat(&fs, path).await.unwrap().id, SetAttr { mode: Some(0o700), ..SetAttr::default() });
+        latest = latest.max(fs.setattr(id, &private, None, ROOT).await.unwrap().ctime);
+        put(&fs, "/outside", "later").await.unwrap();
+        let value = String::from_utf8(other.get_xattr(top, b"ceph.dir.rctime", ROOT).await.unwrap()).unwrap();
+        assert_eq!(value, format!("{}.{:09}", latest.seconds, latest.nanoseconds), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn a_trailing_slash_requires_a_directory() {
     let harness = Harness::start().await;
     let fs = harness.mount().await;
