@@ -131,6 +131,9 @@ class Images(unittest.TestCase):
         self.api.group_rename(self.io, "g", "h")
         self.assertEqual((self.image.group()["name"], self.api.group_list(self.io)), ("h", ["h"]))
         self.api.group_remove(self.io, "h")
+        # As in Ceph, a retry of the removal succeeds.
+        self.api.group_remove(self.io, "h")
+        self.assertEqual(self.api.group_list(self.io), [])
 
     def test_rbd_takes_its_cluster_and_user_from_cephs_variables(self):
         def listed(*command, **variables):

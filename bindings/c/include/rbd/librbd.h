@@ -920,7 +920,7 @@ int rbd_get_migration_source_spec(rbd_image_t image, char *spec, size_t *size);
 /* Creates an empty group. */
 int rbd_group_create(rados_ioctx_t io, const char *name);
 
-/* Removes a group and its snapshots. The images stay. */
+/* Removes a group and its snapshots. The images stay. Succeeds if the group does not exist. */
 int rbd_group_remove(rados_ioctx_t io, const char *name);
 
 /* Lists the groups in the form of `rbd_list`. */

@@ -3,6 +3,7 @@
 use std::ffi::c_int;
 
 use block::{Group, GroupSnapshot};
+use client::ErrorKind;
 
 use super::{
     lists::{self, Record, fill_names, keeping_size, sized},
@@ -70,9 +71,16 @@ export!(
         run(io, name, async |group| group.create().await).map(|()| 0)
     }
 
-    /// Removes a group and its snapshots. The images stay.
+    /// Removes a group and its snapshots. The images stay. Succeeds if the group does not exist.
     fn rbd_group_remove(io: Io, name: Text) -> c_int {
-        run(io, name, async |group| group.remove().await).map(|()| 0)
+        let name = name.text()?;
+        io.with_images(async |images| match images.group(name)?.remove().await {
+            // A missing pool or member has this error too, so the list of groups decides.
+            Err(error) if error.kind == ErrorKind::NotFound => {
+                if images.groups().await?.iter().any(|group| group == name) { Err(error) } else { Ok(0) }
+            }
+            outcome => outcome.map(|()| 0),
+        })
     }
 
     /// Lists the groups in the form of `rbd_list`.
