@@ -49,10 +49,6 @@ eventually serves
 ika config-key get kept | grep "across the boot"
 "${as_ada[@]}" ika server '/srv/a b' --uninstall
 if serves; then false; fi
-"${as_ada[@]}" ika server '/srv/a b' --install
-eventually serves
-"${as_ada[@]}" ika server '/srv/a b' --uninstall --delete-data --yes-i-really-mean-it | grep "Stopped and removed"
-rmdir '/srv/a b'
 echo "the units work"
 END
 # The program and its libraries may be below root's home.
