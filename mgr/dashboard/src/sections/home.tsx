@@ -45,7 +45,7 @@ function Space({ snapshot }: { snapshot: Snapshot }): JSX.Element {
 
 function S3Address(): JSX.Element {
   const endpoint = useEndpoint();
-  return endpoint ? <Copyable label="S3" text={endpoint} /> : <p class="hint">No S3 gateway has announced its address.</p>;
+  return endpoint ? <Copyable label="S3" text={endpoint} /> : <p class="hint">The address of S3 is not known yet.</p>;
 }
 
 function Addresses({ snapshot, session }: SectionProps): JSX.Element {
