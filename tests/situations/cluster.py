@@ -151,7 +151,7 @@ class Cluster:
         return self.daemons(host)[self.daemon(host, role)]
 
     def with_role(self, role: str) -> list[Host]:
-        return [host for name, host in self.hosts.items() if role in self.roles[name]]
+        return [host for name, host in self.hosts.items() if role in self.roles.get(name, "")]
 
     def leader(self) -> Host:
         name = "mon." + self.json("quorum_status")["quorum_leader_name"]

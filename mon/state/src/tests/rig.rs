@@ -1,9 +1,9 @@
 //! Three states and a leader, in one thread.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use auth::{EntityKey, SecretSource};
-use map::{ClusterMap, MonitorEntry};
+use map::{ClusterMap, MonitorEntry, PublishedMap};
 use types::{
     BootNonce, ClusterId, ClusterTime, EntityKind, EntityName, Epoch, MonGroup, MonId, MonUuid, OsdId, OsdUuid,
     Release, Time, TimeReading, Uuid,
@@ -28,6 +28,8 @@ pub(super) struct Rig {
     pub release: Option<Release>,
     proposals: Vec<crate::Entry>,
     pub answers: Vec<(Token, ControlReply)>,
+    /// If set, it collects the map after each entry that changes the map.
+    pub maps: Option<Vec<Arc<PublishedMap>>>,
 }
 
 /// The uuid of a monitor's folder.
@@ -129,6 +131,7 @@ impl Rig {
             release: Some(Release::CURRENT),
             proposals: Vec::new(),
             answers: Vec::new(),
+            maps: None,
         };
         rig.hear(Event::Quorum(quorum(&[1, 2, 3])));
         rig
@@ -196,6 +199,10 @@ impl Rig {
         }
         assert_eq!(State::restore(&snapshot).unwrap().snapshot(), snapshot, "a snapshot restores to the same bytes");
         assert!(outcomes.iter().all(|outcome| *outcome == outcomes[0]));
+        if let Some(maps) = &mut self.maps {
+            maps.extend(self.states[0].map().cloned());
+            maps.dedup_by_key(|map| map.epoch);
+        }
         outcomes[0].clone()
     }
 

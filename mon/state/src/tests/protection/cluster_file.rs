@@ -40,12 +40,20 @@ impl Fleet {
     /// Checks that the preview is the later report, and that neither the file nor an export changes anything more.
     #[track_caller]
     fn apply(&mut self, file: &Value) -> Value {
-        let before = (self.stored(), self.rig.map().epoch);
+        let before = self.stored();
         let preview = self.send_file(file, "--dry-run").unwrap();
-        assert!(self.stored() == before.0);
+        assert!(self.stored() == before);
+        self.rig.maps = Some(Vec::new());
         let report = self.send_file(file, "").unwrap();
         assert_eq!(with(preview, "dry_run", json!(false)), report);
-        assert!(self.rig.map().epoch <= before.1.next());
+        // Later epochs may drop needless upmaps and change the number of PGs, but they move nothing.
+        let maps = self.rig.maps.take().unwrap();
+        if let Some((first, last)) = maps.first().zip(maps.last()) {
+            let counts = |map: &PublishedMap, pg: &PgId| (map.pools[&pg.pool].pg_num, map.pools[&pg.pool].pgp_num);
+            let has_same_pgs = |pg: &PgId| counts(first, pg) == counts(last, pg);
+            assert!(first.crush == last.crush && first.pools.keys().eq(last.pools.keys()));
+            first.pgs().filter(has_same_pgs).for_each(|pg| assert_eq!(first.place(pg).up, last.place(pg).up, "{pg}"));
+        }
         let after = self.stored();
         assert_eq!(self.send_file(file, "").unwrap()["changes"], json!([]));
         assert!(self.stored() == after);
@@ -68,6 +76,14 @@ impl Fleet {
             self.add_host(&format!("h{host}"), &[1, 1], 100 * GIB);
             self.settle();
         }
+    }
+
+    fn place_monitor(&mut self, monitor: &str, host: &str) {
+        let key = format!("host/{host}/status");
+        let status: Value = serde_json::from_slice(&self.rig.states[0].keys()[&key]).unwrap();
+        let mut request = self.rig.command_request(&format!("config-key set {key}"));
+        request.input = with(status, "monitor", json!(monitor)).to_string().into();
+        assert!(matches!(self.rig.ask(admin(), ControlRequest::Command(request)), ControlReply::Answer(_)));
     }
 
     fn pools(&mut self) -> Value {
@@ -97,6 +113,7 @@ fn naming_racks_and_putting_them_into_a_room_moves_nothing() {
 #[test]
 fn racks_and_their_goal_are_one_epoch_that_moves_the_minimum_as_previewed() {
     let mut fleet = hosts(12);
+    [("a", "h0"), ("b", "h4"), ("c", "h8")].into_iter().for_each(|(monitor, host)| fleet.place_monitor(monitor, host));
     fleet.reports_use = true;
     fleet.settle();
     let before = members(&fleet, "p");

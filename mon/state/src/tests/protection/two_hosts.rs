@@ -7,7 +7,7 @@ impl Fleet {
     fn add_diskless_host(&mut self, roles: &Value) {
         let status = json!({
             "address": "192.0.2.3:3300", "has_cluster_key": true, "monitor": "c", "reported_ms": self.rig.wall_ms,
-            "roles": roles, "disks": [{ "path": "/d1", "daemons": ["mon.c"] }],
+            "roles": roles, "daemons": {}, "disks": [{ "path": "/d1", "daemons": ["mon.c"] }],
         });
         let mut request = self.rig.command_request("config-key set host/c/status");
         request.input = status.to_string().into();
@@ -28,7 +28,8 @@ fn two_hosts(disks: [usize; 2]) -> Fleet {
 
 #[test]
 fn two_hosts_with_any_disks_get_one_replica_each_and_keep_serving_without_any_machine() {
-    for (disks, is_goal_first) in [[1, 1], [1, 2], [2, 2], [3, 3]].into_iter().flat_map(|it| [(it, true), (it, false)]) {
+    for (disks, is_goal_first) in [[1, 1], [1, 2], [2, 2], [3, 3]].into_iter().flat_map(|it| [(it, true), (it, false)])
+    {
         let mut fleet = two_hosts(disks);
         if is_goal_first {
             fleet.run("protection set host");
