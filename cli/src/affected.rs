@@ -3,6 +3,10 @@
 //! A PG that is down cannot be listed. So each service walks its own metadata, computes the names of its objects, and
 //! tests them against the causes. Metadata that cannot be read is reported, and the search continues. In a PG that was
 //! recreated, only the objects that are still missing count.
+//!
+//! The command reads all bucket indexes and image headers, and all directories of the volumes on an affected pool. It
+//! lists damage that `ika pg repair` can fix, but no unfinished multipart uploads. A PG with more than 1,000 unfound
+//! objects counts as a whole.
 
 pub(crate) mod causes;
 mod files;

@@ -2,6 +2,9 @@
 //!
 //! A round starts only when every placement group (PG) is clean, so the plan's bound is a bound on all misplaced data.
 //! Until then, the balancer only redirects backfill that waits for space.
+//!
+//! The balancer pauses while an OSD is down and in, while `pg_num` changes, below release gate 3, and under the flags
+//! `norebalance`, `nobackfill`, `norecover` and `pause`.
 
 use std::{
     convert::Infallible,

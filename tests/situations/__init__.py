@@ -1,4 +1,4 @@
 """The situations harness: verified workloads of every service, on a cluster that goes through bad situations.
 
-`docs/concepts/reliability.md` describes the rows and their rules. A new service adds one module to `services/`.
+`tests/README.md` describes the rows and their rules. A new service adds one module to `services/`.
 """

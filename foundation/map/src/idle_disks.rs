@@ -1,4 +1,9 @@
 //! The option that stops the periodic writes of an idle server.
+//!
+//! An idle server still writes its hourly host report, ticket keys, scrubs and schedules. If its agent then stops,
+//! `ika host ls` takes an hour to show that. An `ika host ls` from before release 6 also marks a healthy agent as
+//! silent. A client gate of 6 implies the option. A current client that stays connected keeps the disks awake for its
+//! first minute.
 
 use crate::{ClusterMap, ConfigTarget};
 

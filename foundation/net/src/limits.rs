@@ -1,4 +1,8 @@
 //! The open-file limit of a daemon, and how it is divided among connections.
+//!
+//! Beside its other files, a daemon gives five eighths of its descriptors to clients, and an eighth to unauthenticated
+//! connections. Beyond that, the oldest unauthenticated connection is closed once it is 0.5 s old. Other daemons and
+//! the admin socket are not limited.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 

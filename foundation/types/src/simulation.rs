@@ -2,7 +2,7 @@
 //!
 //! A simulator that finds nothing is evidence only when it would have found something. So each bug of this registry is
 //! a small mutation of a real code path, one line at its site, and `./dev sim --planted` proves that each is found
-//! (docs/concepts/reliability.md, decision 0051). In the product neither exists: without the feature `simulation`
+//! (tests/README.md, decision 0051). In the product neither exists: without the feature `simulation`
 //! [`planted`] is the constant `false` and [`visit`] does nothing, so that the compiler removes the sites.
 //!
 //! The choice belongs to the thread: the simulator runs one world per thread.

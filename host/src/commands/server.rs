@@ -1,5 +1,9 @@
 //! `ika server`: a managed host that sets itself up and runs its agent in the foreground (decision 0411).
 //!
+//! The server kills a daemon that has not stopped 30 s after SIGTERM. Linux cannot end a process that waits for a disk,
+//! so the server names each such process and exits with an error. A start with a directory that does not respond is
+//! refused after 30 s. After `kill -9` of the server, its daemons run until its next start.
+//!
 //! Invariants
 //! 1. A server changes nothing in a cluster directory before it holds the agent's lock. It only restores damaged
 //!    files, if no process has that lock.

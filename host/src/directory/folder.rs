@@ -1,4 +1,10 @@
 //! The cluster directory: its layout and the file `ika.toml`.
+//!
+//! In the table `[local]`, `listen` is the address of this host's daemons, and `s3`, `dashboard` and `nbd` are those of
+//! the services. `monitor` has the name and the address of each monitor of this host. `mons`, `osds`, `hosts`,
+//! `osd_size_bytes` and `mds` are the shape of a cluster of `ika up`; a size of 0 means files that grow. `osd` has the
+//! OSDs that were added later, `retired` those of the first ones that were removed, and `volumes` the partitions of
+//! each OSD. `is_founded` says whether the bootstrap is complete. `mode.rs` has the other keys.
 
 mod copies;
 mod directories;

@@ -1,4 +1,16 @@
 //! A host's memory budget, and each daemon's default share of it (docs/operating/install.md#memory).
+//!
+//! The stores of all OSDs get a quarter of the first 4 GiB of RAM and three quarters of the rest, but at most a quarter
+//! of a cgroup's limit, and 1 GiB each. Clients' operations in an OSD get half of its store's share, from 16 to 512
+//! MiB. Large writes that are being received take half as much again.
+//!
+//! An NBD server's requests get a sixteenth of the budget, and at least 32 MiB, besides one request of each connection.
+//! S3 transfers get a quarter of what exceeds 256 MiB, from 64 MiB to 1.5 GiB. The S3 read cache gets an eighth, up to
+//! 512 MiB, and less in a budget below 512 MiB. A metadata server's cache gets an eighth, up to 256 MiB. The idle
+//! buffers of each of these daemons get 1/64, up to 72 MiB.
+//!
+//! The rest is for the other daemons, replication and the buffers of connections. Further requests wait in their
+//! sockets.
 
 use std::{
     fs,

@@ -3,6 +3,9 @@
 //!
 //! Each volume has a file in the state directory from before it is served until after it is released. A new mounter
 //! resumes those volumes: devices and mounts continue where they paused.
+//!
+//! While the mounter restarts, I/O on block volumes waits for up to a day. Each file volume has its own worker process,
+//! so a crash spares the other volumes.
 
 mod device;
 pub(crate) mod protocol;

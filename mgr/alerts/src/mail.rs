@@ -1,4 +1,7 @@
 //! Delivers a message by SMTP. It never falls back from TLS to plain text.
+//!
+//! A server that refuses `EHLO` with the loopback address is greeted again with the sender's domain. A recipient that
+//! the server refuses misses that message, and health names it.
 
 use std::fmt;
 

@@ -1,4 +1,7 @@
 //! What one manager has to send to one destination, and when it tries again. It is a pure state machine.
+//!
+//! Changes that are due together share one message. A failed attempt delays no other destination, and is repeated with
+//! the newest state of each check. A manager that takes over may repeat the last message.
 
 use std::{collections::BTreeMap, time::Duration};
 

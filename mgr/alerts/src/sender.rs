@@ -1,4 +1,7 @@
 //! The task beside a manager: it polls the monitors, and delivers what the outboxes plan.
+//!
+//! Each manager reports a lost quorum, also one that has started since. A manager that restarts afterwards does not
+//! report its end.
 
 use std::{collections::BTreeMap, convert::Infallible, path::Path, time::Duration};
 

@@ -1,5 +1,8 @@
 //! Decides which changes of health one destination is told. It is a pure state machine.
 //!
+//! The wait between the reports of a growing count doubles each time. Each return of a flapping check makes the wait
+//! for its end four times as long.
+//!
 //! Invariants
 //! 1. An event stays due until it is delivered, or until a later event of the same check replaces it.
 //! 2. A check that was reported is also reported when it has cleared.

@@ -1,4 +1,7 @@
 //! Delivers a message or a ping by HTTP, in the form that the service at the URL takes.
+//!
+//! The second attempt follows the status 400 or 413. A shortened text loses the details first, and then the causes and
+//! remedies.
 
 use std::time::Duration;
 

@@ -3,6 +3,9 @@
 //! An OSD's share is its part, by CRUSH weight, of every pool that can use it. Its fill is its bytes divided by that
 //! share. A move is made only if it leaves both OSDs below the fill that the source had, so the search terminates and
 //! never undoes a move.
+//!
+//! Moves respect the pool's failure domains and device class, and never fill an OSD to the backfillfull ratio. Pools
+//! whose rule has several `take` steps are not moved.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,11 @@
 //! The estimate assumes that disks fail independently at rate λ, and that each failure is repaired within time T. A given
 //! set of f disks then fails together at the rate f·λ·(λ·T)^(f-1). That rate is multiplied by the number of such sets that
 //! would lose a placement group (PG). Correlated failures, such as a fire, are not modelled.
+//!
+//! For the fatal failures of `ika durability`, OSDs of one disk count once. OSDs that are down, may lack objects or
+//! have scrub errors do not count as holding a PG.
+//!
+//! T is `mon_osd_down_out_interval` plus the time to recover the pool's fullest OSD.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

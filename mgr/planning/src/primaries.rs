@@ -1,6 +1,8 @@
 //! Evens out primaries, which serve all reads, within each replicated pool. No data moves.
 //!
 //! The primary of an erasure-coded PG follows from the positions of its shards, so those pools are left alone.
+//!
+//! OSDs with a lowered primary affinity are left out.
 
 use std::collections::BTreeMap;
 

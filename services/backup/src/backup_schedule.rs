@@ -1,4 +1,7 @@
 //! The job that backs up some sources, verifies a share of its backups, and expires and prunes the older ones.
+//!
+//! A schedule does not prune while another program uses the repository. After a failure, it prunes at once; after
+//! damage, only once those backups are healed or removed.
 
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 

@@ -1,6 +1,11 @@
 //! The snapshots that images and volumes keep as the base of their next backup, one for each repository.
 //!
 //! Such a snapshot holds on to overwritten data. Without it, the next backup reads more, but sends no more.
+//!
+//! The removal of an image or a subvolume removes its base snapshots. `ika remote rm` removes those of its
+//! repositories, and so does `--replace` with another repository elsewhere. A backup removes the unused ones that
+//! belong to no remote, or to one of several disks that take turns. A backup that is killed leaves its snapshot until
+//! the next one succeeds, so killed attempts leave at most five.
 
 use std::{collections::BTreeSet, time::Duration};
 

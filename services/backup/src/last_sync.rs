@@ -1,6 +1,9 @@
 //! When the primary took the snapshot that a mirror's secondary last received.
 //!
 //! This reads the stored keys of `ika-mirror` and `ika-mirror-state`, so it needs neither the peer nor an MDS.
+//!
+//! A backup does not store the time of its sync. If the secondary has since been synced again or promoted, or cannot be
+//! read, the first backup of the same sync gives the time.
 
 use std::{collections::BTreeMap, time::Duration};
 

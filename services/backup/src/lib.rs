@@ -15,6 +15,9 @@
 //!
 //! Owns: how each source maps to files, and what has changed. Does not know: the repository's format, or leases.
 //!
+//! Besides the index, a backup needs an estimated 300 bytes of memory for each entry of the largest directory or
+//! prefix, and up to 192 MiB for a volume's metadata. A restore holds a directory uncompressed.
+//!
 //! Invariants
 //! 1. A backup has every file or object whole, or else names it and is tagged as incomplete. A manifest is written only
 //!    if the snapshots that were read still exist.

@@ -6,6 +6,8 @@
 //! object `newest.REPOSITORY_ID` in the jobs' pool   {"SOURCE": TIME, …}, written after reading the repository's manifests
 //! config-key `backup/status`                        `Published`, written after comparing those with the sources
 //! ```
+//!
+//! A worker updates the line after each run, and looks for new sources every 5 minutes.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,6 @@
 //! Server access logs in AWS's format. Records wait in memory for a few seconds, so delivery is best effort.
+//!
+//! The time and the bytes sent are those at the start of the reply, also if the client then disconnects.
 
 use std::{
     collections::HashMap,

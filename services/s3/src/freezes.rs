@@ -1,6 +1,13 @@
 //! Finds the requests that may have waited, unread, through a freeze of the gateway.
 //!
 //! The client of such a request may since have changed the same key through another gateway.
+//!
+//! The gateway starts no commit, except that of CreateMultipartUpload, for a request whose client has disconnected.
+//!
+//! Nor does it start one for a request that was in progress while the gateway was frozen for more than 5 s. A client
+//! that still waits gets `SlowDown` (503), or `Throttling` for an IAM call.
+//!
+//! If there are other gateways, the next change on each connection from before a long freeze gets `SlowDown` too.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

@@ -3,6 +3,8 @@
 //! An object becomes visible only after its bytes have been verified: against the source's ETag where that is made of
 //! MD5 sums, and otherwise against a second read of the source. A copy has the ETag of its source, or records it in its
 //! metadata. A repeated import therefore skips what is complete, and needs no state of its own.
+//!
+//! An object is complete if its ETag and size match. An interrupted object starts over.
 
 mod protection;
 pub(crate) mod source;

@@ -1,6 +1,8 @@
 //! Event notifications: a bucket's rules, and which changes become events.
 //!
 //! An event is written in the index transaction of its change, and then moves to the queue `events`.
+//!
+//! A filter matches both URL-decoded, as on AWS, and as it is written.
 
 use client::classes::s3_index::encode;
 use s3_http::{

@@ -2,6 +2,9 @@
 //!
 //! The protocol library sees only authenticated requests, in path style and without signatures. It selects the
 //! operation and converts XML. [`Service`] then authorizes the operation before it runs.
+//!
+//! When the gateway refuses an upload early, it discards the rest of the body for up to 2 minutes, so that the client
+//! can finish sending and read the error.
 
 use std::{
     net::IpAddr,

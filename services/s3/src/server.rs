@@ -1,4 +1,7 @@
 //! The gateway's HTTP server: accepts connections, limits them, and shuts down in order.
+//!
+//! At the limit of connections, the gateway closes each connection after its reply, so that further clients get their
+//! turn. An idle connection keeps its place until `--idle-timeout`.
 
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 

@@ -1,6 +1,11 @@
 //! Finds the partitions of an OSD, whatever their disks are called now. Changes nothing.
 //!
 //! It reads only disks that the operator has named, and disks on which the kernel or udev has seen the OSD's UUID.
+//!
+//! A partitioned OSD is not mounted while two disks have one of its partitions, and the error names both disks. A
+//! second path to the recorded disk does not count if it has the same World Wide Identifier (WWID) in sysfs, or belongs
+//! to a multipath or RAID device. An OSD that is still mounted restarts on its disk. ika sees the clone only if the
+//! kernel or udev reports its partitions.
 
 use std::{
     fs,

@@ -1,4 +1,7 @@
 //! The lock that a process holds while it changes a cluster directory.
+//!
+//! The lock is on the file `lock`, and ends with its process. Other commands that change the directory, and
+//! `ika disk ls`, wait for it and then fail.
 
 use std::{
     fmt,

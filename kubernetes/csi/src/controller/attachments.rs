@@ -3,6 +3,8 @@
 //! A detachment revokes the attachment's token, then blocklists the owner of the image's lock, and then removes the
 //! attachment. A mounter takes the lock and then checks its token. In either order of the two, the node cannot write
 //! once the attachment is gone. `fencing` does the same for clients without that lock.
+//!
+//! Except for a shared disk, a writable block volume is attached to one node at a time.
 
 use block::Image;
 

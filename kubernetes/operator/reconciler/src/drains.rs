@@ -1,4 +1,11 @@
 //! Node drains: the disruption budgets of monitors and OSDs, and `noout` for the OSDs of a drained node.
+//!
+//! Managers, metadata servers and gateways may be evicted one at a time. So may monitors, while the quorum is complete
+//! and no monitor is being updated. With fewer than three monitors, the budget always allows one eviction.
+//!
+//! The first OSD may be evicted once its node is cordoned, the cluster is clean, and `ika osd ok-to-stop` agrees for
+//! that node's failure domain or `allowDowntime` is set. Further OSDs must be in the same failure domain. Budgets lag
+//! by up to 5 seconds.
 
 use std::collections::BTreeSet;
 

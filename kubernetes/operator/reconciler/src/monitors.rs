@@ -2,6 +2,8 @@
 //!
 //! A monitor listens on the address that the map records. It therefore runs on its node's network and never moves. A
 //! monitor whose node is gone is replaced by a monitor with a new name.
+//!
+//! A monitor listens on port 3300, and keeps its store below `dataDirHostPath`.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -4,6 +4,9 @@
 //! copies, and only the operator decides when a change restarts the pod. Other daemons are Deployments.
 //!
 //! A pod may run an earlier image than the operator. A new setting is therefore a variable, which that image ignores.
+//!
+//! A daemon has a system priority class, and is restarted after 16 minutes without a reply. By default it requests 0.1
+//! CPU and 256 MiB, plus an OSD's cache.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,10 @@
 //! Drains and purges an OSD, and hands its device to the OSD that replaces it.
+//!
+//! The operator marks the OSD out, waits for `ika osd safe-to-destroy`, and purges it. A running OSD whose data cannot
+//! move stays in.
+//!
+//! The new OSD that replaces a retired one erases the old store after the purge. An empty disk in the place of a failed
+//! one is used at once.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! Which file systems, S3 gateways and open images use a pool, and the guard that follows from it (decision 0341).
+//!
+//! Until a new leader knows the open images, the commands wait if the pool has the application `rbd`, and do not guard
+//! the images of other pools. The pool of a storage class is guarded once a gateway has run with that class.
 
 use std::time::Duration;
 

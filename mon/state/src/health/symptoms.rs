@@ -1,4 +1,6 @@
 //! Slow links, and the reasons why running OSDs stay down (decision 0560).
+//!
+//! A link is named only if most links between the other hosts are quiet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,6 +5,9 @@
 //!
 //! Each OSD is to hold about `mon_target_pg_per_osd` copies of groups. Pools share them by the space that they take, or are said
 //! to take one day. The pools that ika manages for S3 have a fixed share instead, and only grow.
+//!
+//! By calculation, `.s3.data` with three replicas grows from 32 PGs to 128 at 11 OSDs, to 512 at 44, and to 2,048 at
+//! 174. The pool of `ika protection set --erasure` has the same share.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

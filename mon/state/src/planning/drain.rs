@@ -6,6 +6,14 @@
 //! Owns: the timers and the count of drains, which are lost with leadership. The map says which running OSD is drained.
 //! Only the leader knows whether an OSD that is down was drained, or was marked out for being down.
 //!
+//! A drain also needs at most 32,768 PGs, and at most one slow disk or a quarter of the disks. `mon_osd_min_in_ratio`
+//! must allow it, `mon_osd_down_out_interval` must not be 0, and none of `noout`, `nobackfill`, `norebalance` and
+//! `norecover` may be set. All PGs must be clean, but after a failed trial they may be backfilling.
+//!
+//! Without `noin`, a drained OSD is marked in at once if another OSD is nearly full, or has been down for half of
+//! `mon_osd_down_out_interval`. It stays out when it restarts, unless it was down for five minutes or during an
+//! election.
+//!
 //! Invariants
 //! 1. At most one OSD is drained.
 //! 2. A drain starts only if no PG is degraded, every replica gets another OSD, and no OSD becomes nearly full.

@@ -3,6 +3,14 @@
 //! Owns: how often each process was marked down for silence, and for how long. A restart clears the history, and a
 //! clean stop, a crash or `osd down` adds nothing to it. The history is lost with leadership.
 //!
+//! From the third failure on, the absences of an OSD also add up toward marking it out. No OSD is held down while a PG
+//! is inactive, an object is unfound, or the `min_size` of a pool equals its `size`. Neither is one if more than half
+//! of the OSDs have failed recently, which means that the cluster is overloaded.
+//!
+//! An OSD whose reads hang stays up while one of its placement groups (PGs) is not clean, or has fewer than `min_size`
+//! other OSDs. If it is already down when a PG falls below `min_size`, it boots again. Only the requests that need the
+//! hung reads then wait.
+//!
 //! Invariant: an OSD is held down only while the manager's statistics show that every PG can do without it.
 
 use std::{collections::BTreeMap, time::Duration};

@@ -1,4 +1,9 @@
 //! Finds stalling devices (decision 0560). A symptom that most OSDs share means overload, and names no culprit.
+//!
+//! Most busy disks of the class must have no stall.
+//!
+//! Slow heartbeats and stalls do not count if the OSD was waiting for a CPU. Its disk is not compared with others while
+//! those waits exceed a quarter of its busy time. A warning clears within 30 s after the last symptom.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -3,6 +3,10 @@
 //! A write is a removal, a reserve write or an ordinary write ([`Demand`]). Removals always run. Reserve writes are the
 //! small updates that deletions need. They run until the reserve is used up (docs/operating/full-cluster.md).
 //!
+//! While an OSD is full, a PG starts a reserve write only when it has less than 256 KiB of data in flight. A full ratio
+//! of 1.0 leaves no reserve. The growth over a quota counts from the start of the primary. A file system refuses new
+//! files until two seconds after its metadata pool has space again.
+//!
 //! Invariants
 //! 1. No write except a removal starts while an OSD that must commit it is known to be [`Fullness::Exhausted`].
 //! 2. A write that waits for space delays only the later operations of its own client.

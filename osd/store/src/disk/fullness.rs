@@ -3,6 +3,15 @@
 //! The OSD's deletion reserve is a few percent above the full ratio. A file system can lose more than that at once, to a
 //! flush, a copy-on-write or another program. Its reserve is therefore counted in bytes: while some are left, the usage
 //! stays just above the full ratio.
+//!
+//! The file system of the database has its own reserve for deletions and compactions: 256 MiB plus half of the
+//! database, from 512 MiB to 1,280 MiB. Once less than 128 MiB or a quarter of the database is free outside the
+//! reserve, the reported usage rises from nine tenths of the full ratio, so that `OSD_NEARFULL` warns first. With only
+//! the reserve free, the usage is just above the full ratio: deletions work, and the OSD compacts after them. With less
+//! than 256 MiB free, it is 100 %, and only removals run.
+//!
+//! An OSD whose data is in the same file system warns likewise once its database could no longer double. When full, it
+//! keeps its deletion reserve down to 256 MiB.
 
 use crate::key_value::KeyValueUsage;
 

@@ -3,6 +3,10 @@
 //! The data area consists of granules of 256 KiB. A granule is *reserved* if the file system has allocated it, and
 //! otherwise is a hole. The store keeps some free granules reserved, as its spare, and punches the others.
 //!
+//! At the largest file size of the file system, the file `block` continues in files named `block.OFFSET`. With less
+//! than 33 GiB free on btrfs, each growth syncs the file system, whose free space would otherwise be out of date. btrfs
+//! frees deleted data only in whole extents, which the store reserves in units of 4 MiB.
+//!
 //! Invariants
 //! 1. The allocator hands out only blocks of reserved granules, so a write never needs space from the file system.
 //! 2. A granule enters the allocator only after its reservation is durable and both superblocks cover it.

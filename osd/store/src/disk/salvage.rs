@@ -4,6 +4,14 @@
 //!
 //! The copy is built beside the database, and the two directories are then exchanged. A crash before that leaves the
 //! store as it was. The damaged database is never deleted.
+//!
+//! An OSD starts with one unreadable superblock, and with up to 16 unreadable blocks in the unused part of its journal.
+//! Other I/O errors there need the salvage, which overwrites the journal so that the disk can replace its bad sectors.
+//! An unreadable block of data in the journal costs only that block.
+//!
+//! A table that is missing, cut short or returns I/O errors costs the entries in its key range, except those of newer
+//! tables. The salvage rebuilds a MANIFEST only if every table is intact and has parity, which a table lacks for its
+//! first seconds.
 
 use std::{
     collections::BTreeSet,

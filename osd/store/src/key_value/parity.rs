@@ -11,6 +11,10 @@
 //!
 //! Integers are little-endian. Each stripe can lose one page, so as many adjacent pages as there are stripes can be lost.
 //! A rebuilt page counts only if it has its original checksum.
+//!
+//! The parity repairs a run of up to 128 KiB, or 1/32 of a table if that is more. If a compaction meets such damage
+//! before the weekly check, the OSD repairs the file and exits; its next start succeeds. Larger damage needs the
+//! salvage. Until then, a scrub that cannot list its objects is postponed by an hour.
 
 use std::io;
 

@@ -2,6 +2,9 @@
 //!
 //! Both images record what a sync has copied, and a sync removes only that. So it keeps what an operator has added to
 //! the copy, also after the images have exchanged their roles.
+//!
+//! A copy joins its group only if the group is in the image's own pool and namespace. A metadata key of the primary
+//! replaces the same key of the copy.
 
 use std::collections::BTreeMap;
 

@@ -3,6 +3,8 @@
 //! The MDS refuses the changes of clients only while the mirror's keys mark the volume as a secondary, so each operation
 //! first makes such a volume read-only. A repair, or a client after an interrupted operation, can still change it. A
 //! sync therefore compares the secondary with its newest snapshot before it copies, and with the source afterwards.
+//!
+//! A sync sends a changed file of up to 64 KiB whole, and begins an interrupted file again.
 
 mod content;
 mod copies;

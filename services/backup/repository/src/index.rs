@@ -1,4 +1,7 @@
 //! The loaded index: which pack has which blob (decision 0641).
+//!
+//! By its layout, the index takes 4.4 bytes of memory and 45 bytes of a temporary file for each chunk in the
+//! repository. What would leave less than a tenth of the disk or 4 GiB, whichever is smaller, stays in memory.
 
 mod log;
 mod table;

@@ -1,4 +1,8 @@
 //! Tells the uploads of a backup that will be repeated from data that no backup needs (decision 0640).
+//!
+//! Such uploads are also removed once their source has a backup. The data of a removed backup counts as such uploads if
+//! its source has no later backup. Their age is measured in cluster time. With a location instead of a remote's name,
+//! it counts only up to the newest backup of the repository, so a wrong local clock removes nothing early.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,6 @@
 //! Backs up a bucket. A bucket has no snapshots: each version is saved whole, with the record that it had at one moment.
+//!
+//! If the bucket's policy, ACL, ownership or public access block changes meanwhile, the backup reads the bucket again.
 
 use std::collections::BTreeMap;
 

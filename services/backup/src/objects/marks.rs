@@ -2,6 +2,8 @@
 //!
 //! The config-key `backup/base/REPOSITORY/POOL_ID` has the tokens of the newest backup and of its base, in hexadecimal
 //! and separated by a space. A backup sets it after its last read and before its manifest.
+//!
+//! With a key that may not set it, each backup reads all objects.
 
 use std::collections::BTreeSet;
 

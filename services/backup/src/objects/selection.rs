@@ -1,4 +1,8 @@
 //! Tells the objects of applications from those of images, volumes and buckets, which have sources of their own.
+//!
+//! The objects of images are left out in every pool. So are the namespaces `fs.NUMBER` and `csi` in a pool tagged
+//! `cephfs`, `csi` in one tagged `rbd`, and the data of S3 in one tagged `rgw` or used by a storage class. The pools
+//! `.s3.*`, `.jobs` and `.nfs` are left out as a whole.
 
 use std::{future::ready, sync::Arc};
 

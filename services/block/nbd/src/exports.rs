@@ -1,4 +1,7 @@
 //! Finds exports by name, and shares one open image among the connections to it.
+//!
+//! If the writes of clients that have gone still wait after `ORPHAN_TIMEOUT`, the server fences them and releases the
+//! image.
 
 use std::{
     collections::BTreeMap,

@@ -2,6 +2,10 @@
 //!
 //! A server that owns the image's exclusive lock is safe, because the next writer fences it. Any other server would take
 //! the lock when it resumes, and overwrite newer data. So it first checks whether another client has used the image.
+//!
+//! The check looks for another holder of the lock, and for a changed header. After either, the server closes each
+//! connection from before the freeze that sends a change. The check misses the writes of a client that already shared
+//! the image. A mapped device has no such check.
 
 use std::{
     convert::Infallible,

@@ -2,6 +2,9 @@
 //!
 //! When a client goes without `NBD_CMD_DISC`, its requests that have not begun are dropped. Those that have begun keep
 //! the image's lock until they end, and the later changes of other connections wait for them.
+//!
+//! A connection may have 256 requests and 32 MiB unanswered. The server cannot tell a frozen client from a running one,
+//! so requests beyond these limits can still arrive late.
 
 use std::{io, pin::pin, sync::Arc};
 

@@ -1,5 +1,9 @@
 //! Frees the data of an image whose header is lost. The header named the data pool and the snapshots, so the objects
 //! are found by listing, and the snapshots in the objects' clones.
+//!
+//! The search lists the pool of the image, and then the other pools that may have images. A snapshot stays allocated if
+//! no remaining object has changed after it. The removal is refused while the image has a clone, or a pool cannot be
+//! searched for clones. Such a clone works only until it is closed, and its removal also removes its snapshots.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! Only missing objects and entries are written, also where a salvage has lost omap entries (decision 0720),
 //! so a repair is safe beside clients and can be repeated.
+//!
+//! A rebuilt object map must stay below 8 MiB. It takes 72 bytes per snapshot and GiB of data with the default object
+//! size.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,6 @@
 //! Writes an image as a diff or as an export file.
+//!
+//! A running export is not affected when snapshots are renamed, and fails when one that it needs is removed.
 
 use block::{DiffOptions, Image};
 use client::Result;

@@ -1,5 +1,7 @@
 //! Applies diffs and export files to an image.
 //!
+//! With `--force`, the end snapshot also keeps the image's other changes.
+//!
 //! Invariants
 //! 1. No existing snapshot changes.
 //! 2. The diff's end snapshot is created only after the whole diff was read and applied, and holds exactly the base

@@ -4,6 +4,9 @@
 //! The primary image is writable; the secondary image is write-protected. A sync takes a mirror snapshot of the
 //! primary, copies its changes since the previous one, and creates a snapshot of the same name on the secondary. All
 //! state is in the two images, so any process can continue an interrupted sync.
+//!
+//! A checkpoint is stored every 128 MiB. The state is in the metadata keys `ika_mirror_*` and in snapshots named
+//! `.mirror.*`. Only `snap ls --all` shows those, and `snap purge` keeps them.
 
 mod copier;
 mod role;

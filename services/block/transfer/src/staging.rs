@@ -1,4 +1,8 @@
 //! A new image that gets its name only when it is complete.
+//!
+//! `import` and `cp` fill `NAME.incomplete` and rename it at the end. After a crash, the next run removes the leftover.
+//! That run is refused for up to 30 s, until the crashed client's watch has expired. A crash just after the rename can
+//! leave the metadata key `ika_incomplete` on the complete image; it has no effect.
 
 use block::{
     CreateOptions, INCOMPLETE_KEY, INCOMPLETE_SUFFIX, Image, Images, OpenOptions, SnapshotInfo, SnapshotRecord,

@@ -1,4 +1,7 @@
 //! The open files of the kernel, and what each would lose in a crash of this process (decision 0321).
+//!
+//! Before Linux 6.18, an `O_PATH` descriptor or a bind mount of a file keeps a file that another mount has removed for
+//! at most five seconds. Neither keeps a file that has left the metadata cache.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

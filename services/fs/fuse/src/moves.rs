@@ -3,6 +3,11 @@
 //! The kernel detaches such a directory when it finds its old name gone, and `getcwd` fails from then on. No notice
 //! can move a name, but a lookup of the new path does. The mount therefore finds that path and looks it up. It also does
 //! so before the kernel resolves `..`, which causes no request other than that for the directory's attributes.
+//!
+//! After another mount has moved a working directory, `getcwd` returns the old path until a program uses the old or the
+//! new path, or a relative path if the directory has a new parent. After a use of the old path, `getcwd` fails for
+//! about 0.1 s. Relative paths are not affected, and `..` leads to the new parent at once, if the mount process can run
+//! `stat`.
 
 use std::{
     collections::{BTreeSet, HashMap},

@@ -1,4 +1,7 @@
 //! Invalidates and updates the kernel's caches. Each notice gets a thread of its own, because the kernel may block it.
+//!
+//! The kernel caches names only if it offers `FUSE_HAS_EXPIRE_ONLY`, which came with Linux 6.5 and, in the 6.1 series,
+//! with 6.1.110. Otherwise each lookup goes to the mount process.
 
 use std::{
     num::NonZeroU64,

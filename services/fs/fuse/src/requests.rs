@@ -1,4 +1,6 @@
 //! Translates each FUSE request into calls of the library. `files` has the requests that open and use regular files.
+//!
+//! `chown(-1, -1)` clears the set-id bits only if the caller is the file's owner and not root.
 
 use std::{
     io,

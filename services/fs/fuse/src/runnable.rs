@@ -1,6 +1,18 @@
 //! Finds the threads that the scheduler may have stopped in the middle of using a file (decision 0531).
 //!
 //! A thread that finds its pages in the cache makes no request, so only a search of `/proc` shows it.
+//!
+//! The mount waits at most 2 s for a thread that gets no CPU. For a thread that it cannot see or may not inspect, it
+//! waits 20 ms for a size or a page, and 0.1 s for a name. If another host changes the size meanwhile, that thread can
+//! read zeros at the old or the new end, and a name can stay stale for a second.
+//!
+//! Before Linux 6.16, the kernel does not report a mapped page that it is about to write back. The mount misses it if a
+//! thread is delayed as above or in `close` or `truncate`, or behind 2 s of other write-backs.
+//!
+//! The kernel changes a file's size and link count for its own host's calls without holding back the readers. A read
+//! can return zeros at the end of the file if it overlaps a truncation on the same host, or a write, `link`, `rename`
+//! or `unlink` on the same host while another host changes the size too. So can a read whose thread is preempted while
+//! the same host extends the file, unless that is a `read` during an `O_APPEND` or `O_DIRECT` write.
 
 use std::{collections::BTreeSet, fs, io, sync::Arc};
 

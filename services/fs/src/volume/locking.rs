@@ -1,4 +1,8 @@
 //! Changes of locks: their order on each file, the requests to the MDS, and the delegation (decision 0530).
+//!
+//! A mount that passes a write lock to another mount drops its cached pages of the volume's other `O_RDWR` files. While
+//! only one mount locks a file, its locks cost no request and drop no pages. Locks cost requests again beyond 64 locked
+//! ranges, after a reconnect, and after another mount's lock request. That lasts until the file has no lock.
 
 use std::sync::Arc;
 

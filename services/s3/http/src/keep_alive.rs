@@ -1,4 +1,6 @@
 //! Keeps a client waiting during a long copy, as AWS does: the status 200, white space, and then the result or error.
+//!
+//! The headers name the new version, so such a copy fails with `SlowDown` if the key gets a newer version first.
 
 use std::{convert::Infallible, time::Duration};
 

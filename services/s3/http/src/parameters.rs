@@ -3,6 +3,9 @@
 //! The lists are allow-lists, so a header that AWS or the protocol library adds later is refused until it is
 //! implemented. This also catches requests that the library routes to the wrong operation: without the check,
 //! `DELETE /bucket/key?acl` would delete the object.
+//!
+//! An `x-amz-*` header is ignored if it is empty, or has an unknown name of one word. Query parameters that S3 does not
+//! define are ignored on GET and HEAD, and otherwise if they begin with `x-`.
 
 use hyper::Method;
 use s3s::S3Result;

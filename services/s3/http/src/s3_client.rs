@@ -2,6 +2,8 @@
 //!
 //! The client uses the proxy that the environment names, and signs for the region that the server names. It puts the
 //! bucket into the path until the server refuses that, and then into the host name.
+//!
+//! Alibaba OSS, Tencent COS and Huawei OBS refuse the bucket in the path.
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,7 @@
 //! Reads the bytes of one version from the source, and verifies them.
+//!
+//! A broken download continues at its last byte. If the version fails all the same, the next pass copies it from its
+//! start.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},

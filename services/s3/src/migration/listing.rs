@@ -1,4 +1,6 @@
 //! The keys of a bucket with their versions, from the source and from the cluster, a key at a time.
+//!
+//! A service without ListObjectVersions, such as Garage or R2, is read with ListObjectsV2.
 
 use std::{cmp::Reverse, collections::VecDeque};
 

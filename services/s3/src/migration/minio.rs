@@ -1,4 +1,6 @@
 //! MinIO's users, groups, service accounts, policies and quotas, from its administration API.
+//!
+//! The compressed export may have 8 MiB.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

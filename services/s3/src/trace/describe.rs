@@ -1,4 +1,9 @@
 //! Turns a finished request into a [`TracedRequest`] without secrets.
+//!
+//! The reason names the policy and the statement for an explicit deny, and the missing policy, boundary or ACL for an
+//! implicit one. It names the setting for a public access block or disabled ACLs, and otherwise is the message that the
+//! client also gets. DeleteObjects shows the reason for one denied key. A trace shows at most the last four characters
+//! of an access key, unless the gateway has verified the signature or found it wrong.
 
 use hyper::header::AUTHORIZATION;
 use s3_http::{

@@ -1,4 +1,6 @@
 //! A gateway's side of request traces: a bounded queue, and the task that sends it to the followers.
+//!
+//! A gateway joins a trace within about two seconds, and does no work for traces while none runs.
 
 use std::{
     collections::{BTreeMap, VecDeque},

@@ -4,6 +4,17 @@
 //! of data also needs a transfer slot, which pays for the buffers that its client can hold up. Background work has no
 //! [`Ticket`], and never waits here.
 //!
+//! The window takes at most a quarter of the memory, and the shared buffers a quarter. The rest is for transfer slots.
+//! A request holds a slot throughout an upload, download or copy of more than 128 KiB or of unknown length. It holds
+//! shared buffers while it moves data quickly, or has an XML body of more than 128 KiB.
+//!
+//! The window and the slots have a reserve for keys that use little. One key's stalled clients therefore delay only
+//! that key's large transfers, and only if they hold all its slots: 2,457 with 1,536 MiB, and 68 with 64 MiB.
+//!
+//! No request waits for a shared buffer. A transfer continues in steps of 128 KiB, and an XML body gets `SlowDown`.
+//!
+//! Each lookup and each index call of DeleteObjects counts as a small request.
+//!
 //! Invariants
 //! 1. No request holds a permit of the window while it waits for its client or for a transfer slot.
 //! 2. A permit of the window counts for at most [`PERMIT_LIFETIME`], so an inactive PG cannot close the window.

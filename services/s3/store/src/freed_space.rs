@@ -1,4 +1,8 @@
 //! Whether the gateways' recent deletions are about to free space. A full cluster is then a temporary condition.
+//!
+//! Deleted data is freed after 20 s instead of five minutes while a pool has used 80 % of its space or quota. For a
+//! minute after a gateway has deleted 16 MiB or more, all gateways hold a request that finds no space for 18 s, and
+//! then reply `SlowDown` (503). An SDK's retries thus outlast the wait for the space.
 
 use std::{collections::BTreeMap, time::Duration};
 

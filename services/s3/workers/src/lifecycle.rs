@@ -3,6 +3,13 @@
 //! Each configuration has one task in the catalog's lifecycle queue, which is stored together with it. The task lists
 //! the prefixes that the rules cover, a page at a time, and then waits for the next day. It ends when its configuration
 //! has been replaced.
+//!
+//! An action applies only to the very version that was examined. An object that is replaced or retagged meanwhile is
+//! left for the next pass.
+//!
+//! When the rules are changed or removed, a running batch of up to 256 deletions still finishes.
+//!
+//! Gateways share the buckets, and another gateway continues the pass of a dead one within a minute.
 
 use std::sync::Arc;
 

@@ -2,6 +2,9 @@
 //!
 //! Each gateway measures the buckets that it has changed. Every hour the newest gateway also compares all records with
 //! the counters, which finds the changes of processes that have died.
+//!
+//! The changes of a process that has stopped unexpectedly appear within an hour, or a day if they only add delete
+//! markers, which are not counted. A gateway also measures the buckets that the dashboard or a command has changed.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

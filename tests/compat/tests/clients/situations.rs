@@ -1,4 +1,4 @@
-//! Every service in every bad situation. `tests/situations` is the harness, and `docs/concepts/reliability.md` has the
+//! Every service in every bad situation. `tests/situations` is the harness, and `tests/README.md` has the
 //! rules. `IKA_SITUATIONS` selects rows by name, or all if it is empty. `IKA_SEED` repeats the choices of a run.
 //!
 //! With `--long`, each test runs the selected rows of one group. `tests/situations/rows` gives every row its group.

@@ -8,7 +8,7 @@ use types::OsdId;
 use wire::{PgStateFlags, SubOp};
 
 const FAULT_LASTS: Duration = Duration::from_secs(120);
-/// The rule of docs/concepts/reliability.md.
+/// The rule of tests/README.md.
 const WAIT_MAX: Duration = Duration::from_secs(15);
 /// The OSD goes down, and the primary's `up_thru` follows. An erasure-coded PG may also change its primary.
 const EPOCHS_MAX: u32 = 4;

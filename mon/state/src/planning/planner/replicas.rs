@@ -1,4 +1,7 @@
 //! Adds replicas to the pools of a cluster that started with fewer than three OSDs, one at a time.
+//!
+//! No replica is added that would make an OSD nearly full, or that would let the replicas share a host under the goal
+//! `host` or `room`. Without a goal of the operator, none is added that would more than halve the usable space.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,10 @@
 //! Lowers the weight of a nearly full OSD whose capacity has shrunk, as when another program fills its file system, and
 //! raises it when the capacity returns. It changes the weight of `osd reweight`, and never one that an operator has set.
+//!
+//! The monitors do not lower the weight of a disk that another program fills if a replica would then have no OSD, or
+//! another OSD would become nearly full. The weight also stays while an OSD is down, after `ika osd reweight`, under
+//! `noout`, `noin`, `nobackfill`, `norebalance` or `norecover`, and with more than 32,768 PGs. It reaches 0 only if
+//! `mon_osd_min_in_ratio` and `mon_osd_down_out_interval` allow an automatic `out`.
 
 use map::{Change, ClusterFlags, ClusterMap, OsdState, Weight};
 use protection::records::{LoweredWeights, SHRUNK_KEY};

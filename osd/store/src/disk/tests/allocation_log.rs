@@ -117,7 +117,7 @@ fn fsck_discards_a_log_that_disagrees_with_the_segments() {
     assert_eq!(open(&device, &keys).unwrap().usage().unwrap().used_bytes, 0);
 }
 
-/// The counters behind docs/reference/performance.md#start-after-a-crash. Run with `--no-capture` to see them.
+/// The counters behind tests/BENCHMARKS.md#start-after-a-crash. Run with `--no-capture` to see them.
 mod cost_laws {
     use super::*;
     use crate::{device::BlockDevice, disk::tests::RING_BYTES};

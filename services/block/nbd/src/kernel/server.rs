@@ -1,4 +1,7 @@
 //! The process that serves one mapped device.
+//!
+//! After SIGTERM, the process finishes the requests that it has received, and releases the lock. After a crash, its
+//! successor blocklists it within 10 s, and the kernel resends the unanswered requests within 30 s.
 
 use std::{
     fs::{self, File, OpenOptions, TryLockError},

@@ -2,6 +2,9 @@
 //!
 //! The protocol library skips unknown elements, attributes and stray text, and reads only the leading digits of a
 //! number. It does check the root's name, required elements, booleans and dates, so those are not repeated here.
+//!
+//! An unknown, misplaced or repeated element, an attribute, stray text or a number such as `3,650` returns
+//! `MalformedXML`.
 
 use self::Content::{Group, Integer, Refused, Text};
 use super::Element;

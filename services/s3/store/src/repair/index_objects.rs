@@ -1,6 +1,8 @@
 //! Replaces the lost root and leaves of a bucket's index, and completes those with lost omap entries, in the format of
 //! docs/internals/index.md.
 //!
+//! Writes to a bucket during the repair of its index can make the bucket's usage inexact.
+//!
 //! Invariants
 //! 1. An object is created exclusively, and a header changes only if its object is unchanged since it was read.
 //! 2. A leaf counts as lost only if its route or split is still there after the leaf was found missing.

@@ -1,5 +1,11 @@
 //! Finds the blobs that no index references, such as those of the keys in a lost leaf.
 //!
+//! Data whose bucket has neither a record nor an index counts as that of a removed bucket. If `.s3.meta` and
+//! `.s3.index` are both newer than `.s3.data`, removing such data needs `--save`.
+//!
+//! Parts that were uploaded to a bucket of release 1 or 2 are never listed. Neither is data that has lost its first
+//! stripe object.
+//!
 //! Invariants
 //! 1. A blob is listed first, the write-intent records are read next, and its index last. A blob that no record covers
 //!    then has had its last chance of a reference, and a reference never moves to another key.

@@ -1,4 +1,6 @@
 //! Sends a version to any S3 service, with ordinary requests. The service chooses the version's id and time.
+//!
+//! An object that a client has stored with one PUT is sent with one request, and a failure repeats all of it.
 
 use std::{ops::Range, sync::atomic::Ordering::Relaxed, time::Duration};
 
