@@ -71,7 +71,8 @@ fn targets(map: &PublishedMap, host: &str) -> BTreeMap<String, SocketAddr> {
 async fn find_silent(targets: BTreeMap<String, SocketAddr>) -> BTreeSet<String> {
     let probe = |(host, address)| async move {
         let reply = timeout(PROBE_TIMEOUT, TcpStream::connect::<SocketAddr>(address)).await;
-        let has_replied = reply.is_ok_and(|it| it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused));
+        let has_replied =
+            reply.is_ok_and(|it| it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused));
         (!has_replied).then_some(host)
     };
     targets.into_iter().map(probe).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().collect()
@@ -151,7 +152,8 @@ mod tests {
     fn a_host_is_unreachable_after_three_failed_probes_in_a_row() {
         let mut failures = Failures::default();
         let rounds = ["a", "a b", "b", "a b", "a b", "a", ""];
-        let found = rounds.map(|silent| failures.note(silent.split_whitespace().map(str::to_owned).collect()).join(" "));
+        let found =
+            rounds.map(|silent| failures.note(silent.split_whitespace().map(str::to_owned).collect()).join(" "));
         assert_eq!(found, ["", "", "", "b", "b", "a", ""]);
     }
 

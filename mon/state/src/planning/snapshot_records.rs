@@ -6,9 +6,7 @@ use bytes::Bytes;
 use types::PoolId;
 
 use super::view::View;
-use crate::{
-    model::{draft::Draft, state::State},
-};
+use crate::model::{draft::Draft, state::State};
 
 pub(crate) fn times_key(pool: PoolId) -> String {
     format!("monitors/snapshot-times/{pool}")
