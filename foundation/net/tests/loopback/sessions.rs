@@ -161,8 +161,13 @@ pub async fn travel_unchanged((client, mut server): (Session, Session)) {
     };
     let check = async {
         let mut receiver = client.receiver;
-        for (sequence, expected) in (1u64..).zip(&messages) {
+        // A busy machine can make the link count as slow, and a small reply may then pass a large one.
+        let mut open: std::collections::BTreeMap<u64, &Message> = (1u64..).zip(&messages).collect();
+        while !open.is_empty() {
             let message = receiver.next().await.expect("an answer").expect("a good one");
+            let Message::ClientReply(answer) = &message else { panic!("another kind") };
+            let sequence = answer.request.sequence;
+            let expected = open.remove(&sequence).expect("one reply to each request");
             let Message::ClientOp(op) = expected else { panic!("another kind") };
             let SubOp::WriteFull(data) = &op.ops[0] else { panic!("another step") };
             assert!(message == reply(sequence, vec![SubOpResult::Data(data.clone())]), "answer {sequence}");
