@@ -99,8 +99,10 @@ def undone(world: World) -> Iterator[None]:
         with copies(world, server.site, server.directories) as copied:
             yield
             world.say("the server returns to its snapshot")
-            kill([pid for service in world.services for kind in Server for pid in service.server_processes(kind)])
+            servers = [pid for service in world.services for kind in Server for pid in service.server_processes(kind)]
+            # The agent must die with the gateway, or it would start one that outlives the power cut.
             server.power_off()
+            kill(servers)
             server.save_logs()
             put_back(copied)
             server.power_on()
