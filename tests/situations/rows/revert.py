@@ -159,7 +159,7 @@ def reverted_server(world: World) -> None:
     sync(world, "diverged", 4)
     states = [row["state"] for row in cluster.json("mirror status", host)]
     expect(states == ["diverged"] * 4, f"the second site shows {states}")
-    world.health.wait_for("JOB_OVERDUE", "has returned to an earlier state")
+    world.health.wait_for("JOB_OVERDUE", "to an earlier state", "[diverged]")
     west.expect_content(newer, "the second site")
     for resource in MIRRORS:
         west.run(f"mirror resync {resource}")
