@@ -15,6 +15,7 @@ mod completions;
 mod cpu_wait;
 mod create;
 mod damage;
+mod damage_report;
 mod encoding;
 mod file_system;
 mod last_floors;

@@ -155,9 +155,14 @@ impl Monitors {
             tracing::error!("this machine no longer has the address {address}; see `ika host set-address --help`");
         }
         let report = ConditionReport::new("HOST_ADDRESS_LOST", "", address.to_string());
-        if let Err(error) = report_condition(&self.client, report, ANSWER_DEADLINE).await {
+        if let Err(error) = self.report_condition(report).await {
             tracing::debug!(%error, "cannot report the lost address");
         }
+    }
+
+    /// Sends a report for a health check.
+    pub async fn report_condition(&self, report: ConditionReport) -> Result<()> {
+        report_condition(&self.client, report, ANSWER_DEADLINE).await
     }
 
     /// Gives the leader the checksum that a boot request lacks. Its verdict comes as the reply to the boot request, and

@@ -1,15 +1,19 @@
 //! Measures the space of this OSD's PGs in the background, and reports it to the manager (decision 0350).
 //! The same rounds drive the background work on the store's metadata.
 
-use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use osd_state::Osd;
 use store::{ObjectStore, SpaceSample};
 use telemetry::clock::{boot_clock_now, instant_of};
-use types::{Epoch, Error, ErrorKind, OsdId, PgRange, Release, Result, ShardedPgId, Time};
+use types::{Epoch, Error, ErrorKind, OsdId, PgRange, Release, ShardedPgId, Time};
 use wire::{PgInfo, PgSpace, SpaceReport};
 
-use crate::{admin::Window, damage, monitors::Monitors};
+use crate::{
+    admin::Window,
+    damage_report::{Damage, DamageReporter},
+    monitors::Monitors,
+};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// On average, measuring takes one part in this many of the time.
@@ -89,32 +93,18 @@ impl Meter {
         }
     }
 
-    fn report(
-        &mut self,
-        store: &dyn ObjectStore,
-        whoami: OsdId,
-        replicas: &Replicas,
-        release: Release,
-    ) -> Result<SpaceReport> {
+    fn report(&mut self, store: &dyn ObjectStore, replicas: &Replicas, release: Release) -> SpaceReport {
         self.advance(store, replicas);
         let mut report = SpaceReport::default();
         report
             .pgs
             .extend(self.measured.iter().filter_map(|(id, known)| Some(estimate(*id, known.scan?, &replicas[id]))));
-        let metadata = store.take_metadata_damage();
         if release >= Release::SIXTH {
             for (id, replica) in replicas {
                 report.blocked_pgs.extend(replica.blocked_by.iter().map(|osd| (id.pg, *osd)));
             }
-            report.damaged_databases.extend(metadata.unrepaired.first().map(|file| (whoami, file.clone())));
         }
-        match damage::count(store, &metadata.repaired) {
-            Ok(damaged) => report.damaged_objects.extend((damaged > 0).then_some((whoami, damaged))),
-            // The count may be in the damaged file, which must still be reported.
-            Err(error) if !report.damaged_databases.is_empty() => tracing::debug!(%error, "cannot count the damage"),
-            Err(error) => return Err(error),
-        }
-        Ok(report)
+        report
     }
 }
 
@@ -166,6 +156,20 @@ fn usable_release(osd: &Osd) -> Release {
 
 /// Reports until the task is aborted.
 pub(crate) async fn report_space(whoami: OsdId, store: Arc<dyn ObjectStore>, window: Window, monitors: Monitors) {
+    let damage = DamageReporter::default();
+    tokio::select! {
+        never = run_rounds(whoami, store, window, &monitors, &damage) => match never {},
+        never = damage.run(&monitors) => match never {},
+    }
+}
+
+async fn run_rounds(
+    whoami: OsdId,
+    store: Arc<dyn ObjectStore>,
+    window: Window,
+    monitors: &Monitors,
+    damage: &DamageReporter,
+) -> Infallible {
     let mut meter = Meter::default();
     let mut upkeep = platform::Repeating::new("maintain the database", ROUND_INTERVAL);
     loop {
@@ -176,18 +180,18 @@ pub(crate) async fn report_space(whoami: OsdId, store: Arc<dyn ObjectStore>, win
         let (store, mut taken) = (Arc::clone(&store), std::mem::take(&mut meter));
         let round = tokio::task::spawn_blocking(move || {
             let maintained = store.maintain(release);
-            let report =
-                listing.map(|listing| (listing.manager, taken.report(&*store, whoami, &listing.replicas, release)));
-            (maintained, report, taken)
+            let report = listing.map(|listing| (listing.manager, taken.report(&*store, &listing.replicas, release)));
+            (maintained, Damage::assess(&*store), report, taken)
         });
-        let (maintained, report);
-        (maintained, report, meter) =
-            round.await.unwrap_or_else(|error| (Err(Error::internal(error.to_string())), None, Meter::default()));
-        upkeep.finish(maintained);
-        match report {
-            Some((manager, Ok(report))) => monitors.report(manager, report.to_request()),
-            Some((_, Err(error))) => tracing::warn!(%error, "cannot report the space of the PGs"),
-            None => {}
+        let (maintained, found, report);
+        (maintained, found, report, meter) = round.await.unwrap_or_else(|error| {
+            let error = Error::internal(error.to_string());
+            (Err(error.clone()), Err(error), None, Meter::default())
+        });
+        upkeep.finish(maintained.and(found.map(|found| damage.note(found))));
+        if let Some((manager, mut report)) = report {
+            damage.add_for_older_monitors(whoami, &mut report);
+            monitors.report(manager, report.to_request());
         }
     }
 }

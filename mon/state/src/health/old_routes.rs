@@ -1,9 +1,9 @@
-//! Accepts the reports that daemons up to release 6 send as commands or store as config-keys.
+//! Accepts the reports that daemons up to release 6 send as commands, store as config-keys or add to space reports.
 
 use std::collections::BTreeMap;
 
 use protection::records::{TokenReport, VAULT_TOKEN_PREFIX};
-use types::{Error, Result, TimeReading};
+use types::{Error, OsdId, Result, TimeReading};
 use wire::ConditionReport;
 
 use super::{Problem, jobs::unreadable};
@@ -14,6 +14,8 @@ pub(crate) const S3_REQUESTS: &str = "mon report-s3-requests";
 pub(crate) const NBD_REQUESTS: &str = "mon report-nbd-requests";
 /// A gateway stores its report every five minutes. An older one is from a gateway that has stopped.
 const TOKEN_REPORT_AGE_MAX_MS: u64 = 15 * 60_000;
+/// An older OSD reports every count of damaged objects. Up to this one, the count is no problem.
+const HARMLESS_DAMAGED_OBJECTS: u64 = 10;
 
 /// The report that a command carries, if any. `argument` gives an empty text for a missing argument.
 pub(crate) fn report_in<'a>(prefix: &str, argument: impl Fn(&str) -> &'a str) -> Result<Option<ConditionReport>> {
@@ -43,6 +45,15 @@ pub(crate) fn report_in<'a>(prefix: &str, argument: impl Fn(&str) -> &'a str) ->
         }
         _ => return Ok(None),
     }))
+}
+
+pub(super) fn damaged_objects(view: &View<'_>) -> BTreeMap<OsdId, String> {
+    let failing = view.memory.space.damaged_objects.iter().filter(|(_, count)| *count > HARMLESS_DAMAGED_OBJECTS);
+    failing.map(|(osd, count)| (*osd, count.to_string())).collect()
+}
+
+pub(super) fn damaged_databases(view: &View<'_>) -> BTreeMap<OsdId, String> {
+    view.memory.space.damaged_databases.iter().cloned().collect()
 }
 
 /// The recent problems of Vault tokens by gateway, and the warning about a record that cannot be read.

@@ -52,6 +52,11 @@ fn host_of_osd(state: &State, sender: &EntityName) -> Result<String> {
     osd.map(|osd| osd.host.clone()).ok_or_else(|| Error::denied(format!("{sender} is not an OSD of the cluster")))
 }
 
+/// The report is about its sender, and has no subject.
+pub(super) fn osd(state: &State, sender: &EntityName, _: &ConditionReport) -> Result<String> {
+    host_of_osd(state, sender).map(|_| String::new())
+}
+
 /// The subject is the OSD's host in the map. The detail is the address.
 pub(super) fn osd_without_address(state: &State, sender: &EntityName, _: &ConditionReport) -> Result<String> {
     host_of_osd(state, sender)

@@ -1,4 +1,4 @@
-//! Health checks about running out of space, of PG capacity, or of time for scrubs, and about failing devices.
+//! Health checks about running out of space, of PG capacity, or of time for scrubs.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,6 @@ use crate::planning::{
 const MON_FREE_BYTES_LOW: u64 = 512 << 20;
 /// Free bytes on a monitor's disk below which health is an error.
 const MON_FREE_BYTES_CRITICAL: u64 = 192 << 20;
-
-/// Ceph's `mon_osd_warn_num_repaired`.
-const DAMAGED_OBJECTS_MAX: u64 = 10;
 
 pub(super) fn mon_disk_low(view: &View<'_>) -> Option<Problem> {
     mon_disk(view, "low", MON_FREE_BYTES_LOW)
@@ -65,33 +62,6 @@ pub(super) fn too_many_pgs(view: &View<'_>) -> Option<Problem> {
     let summary = format!("too many PGs per OSD ({per_osd} > max {limit})");
     let advice = "add OSDs, lower pg_num of large pools, or raise mon_max_pg_per_osd".to_owned();
     (per_osd > limit).then(|| Problem::new(summary, vec![advice]))
-}
-
-pub(super) fn too_many_repairs(view: &View<'_>) -> Option<Problem> {
-    let failing = view
-        .memory
-        .space
-        .damaged_objects
-        .iter()
-        .filter(|(osd, count)| *count > DAMAGED_OBJECTS_MAX && view.map.is_up(*osd));
-    let detail: Vec<String> = failing
-        .map(|(osd, count)| {
-            format!(
-                "osd.{osd} had damaged blocks in {count} objects; replace its device, or reset the count with \
-                 `ika tell osd.{osd} clear_shards_repaired`"
-            )
-        })
-        .collect();
-    let summary = format!("too many repaired reads on {} OSDs", detail.len());
-    Problem::of(summary, detail)
-}
-
-pub(super) fn damaged_metadata(view: &View<'_>) -> Option<Problem> {
-    let damaged = view.memory.space.damaged_databases.iter().filter(|(osd, _)| view.map.is_up(*osd));
-    let remedy = "stop the OSD and run `ika store fsck DIR --repair` on its directory";
-    let detail: Vec<String> =
-        damaged.map(|(osd, file)| format!("osd.{osd} cannot repair {file} of its database; {remedy}")).collect();
-    Problem::counted("OSDs have damaged metadata", detail)
 }
 
 /// The OSDs that are in and at least this full.

@@ -336,7 +336,7 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         next: "ika osd tree down",
         guide: "docs/operating/troubleshooting.md#an-osd-is-down",
     }
-    "OSD_METADATA_DAMAGED" (Error, Computed(space::damaged_metadata)) {
+    "OSD_METADATA_DAMAGED" (Error, Reported(senders::osd, seconds(15), reported::damaged_databases)) {
         cause: "A file of an OSD's database has damage that its parity cannot repair.",
         effect: "some objects are unreadable on this OSD, and its next compaction may stop it",
         remedy: "Replace the OSD if its data has other replicas. Otherwise stop it and repair its store.",
@@ -385,7 +385,7 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         next: "ika why osd N",
         guide: "docs/operating/gray-failures.md#thresholds",
     }
-    "OSD_TOO_MANY_REPAIRS" (Warning, Computed(space::too_many_repairs)) {
+    "OSD_TOO_MANY_REPAIRS" (Warning, Reported(senders::osd, seconds(15), reported::damaged_objects)) {
         cause: "An OSD's device has returned damaged blocks in more than 10 objects.",
         effect: "the device keeps returning damaged data and may fail",
         remedy: "Replace the disk, or reset the count with `ika tell osd.N clear_shards_repaired`.",

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::Value;
-use types::{EntityName, ErrorKind, OsdId};
-use wire::{ConditionReport, ControlReply, is_unknown_message};
+use types::{BootNonce, EntityKind, EntityName, ErrorKind, OsdId};
+use wire::{ConditionReport, ControlReply, ControlRequest, SpaceReport, is_unknown_message};
 
-use super::rig::{Rig, admin, boot};
+use super::rig::{Rig, address, admin, boot};
 use crate::reports::conditions::{REPORTS_MAX, TEXT_BYTES_MAX};
 
 const TASKS: &str = "BACKGROUND_TASK_FAILING";
@@ -44,6 +44,32 @@ fn a_report_and_its_command_for_older_monitors_raise_the_same_check() {
         assert!(matches!(old.ask(sender.clone(), report.to_command().unwrap()), ControlReply::Answer(_)), "{code}");
         assert_eq!(typed.report(&sender, report), ControlReply::Done);
         assert_eq!(check(&mut typed, code)["summary"]["count"], 1, "{code}");
+        assert_eq!(check(&mut typed, code), check(&mut old, code));
+    }
+}
+
+#[test]
+fn damage_raises_the_same_check_from_a_report_and_from_the_space_report_of_an_older_osd() {
+    let (mut typed, mut old, mut space) = (cluster(), cluster(), SpaceReport::default());
+    space.damaged_objects = vec![(OsdId(0), 11), (OsdId(1), 10)];
+    space.damaged_databases = vec![(OsdId(0), "000012.sst".to_owned())];
+    let manager = EntityName::new(EntityKind::Mgr, "x");
+    let beacon = ControlRequest::ManagerBeacon {
+        name: "x".to_owned(),
+        address: address(7000),
+        nonce: BootNonce(1),
+        digest: None,
+    };
+    old.ask(manager.clone(), beacon);
+    old.wait(Duration::from_secs(1));
+    assert_eq!(old.ask(manager, space.to_request()), ControlReply::Done);
+
+    for (code, detail) in [("OSD_TOO_MANY_REPAIRS", "11"), ("OSD_METADATA_DAMAGED", "000012.sst")] {
+        assert_eq!(typed.report(&osd(0), ConditionReport::new(code, "", detail)), ControlReply::Done);
+        assert_eq!(check(&mut typed, code)["summary"]["count"], 1, "{code}");
+        assert_eq!(check(&mut typed, code), check(&mut old, code));
+        // Just after an upgrade of the monitors, both routes have the damage.
+        assert_eq!(old.report(&osd(0), ConditionReport::new(code, "", detail)), ControlReply::Done);
         assert_eq!(check(&mut typed, code), check(&mut old, code));
     }
 }
