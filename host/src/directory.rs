@@ -2,6 +2,7 @@
 
 pub(crate) mod added_osds;
 pub(crate) mod ceph_conf;
+pub(crate) mod contents;
 pub(crate) mod folder;
 pub(crate) mod labels;
 pub(crate) mod mode;

@@ -28,6 +28,7 @@ use super::{disk_uses::backups_behind, duties::Agent};
 use crate::{
     daemons::keys::monitor_config,
     directory::{
+        contents::NEXT_DAILY_BACKUP,
         folder::Folder,
         labels::{BACKUP_FILE, BACKUPS_DIRECTORY, holds_osd, provide_backups_directory},
     },
@@ -124,7 +125,7 @@ fn rotate(backups: &Path) -> std::io::Result<()> {
     }
     // The copy comes first, so that a full disk costs no older backup. With the time of its original, a backup that
     // does not change is kept only once.
-    let copy = backups.join("next-daily");
+    let copy = backups.join(NEXT_DAILY_BACKUP);
     Replacement::of(&copy).private().write(fs::read(&newest)?)?;
     fs::File::open(&copy)?.set_modified(now)?;
     for day in (1..DAILY_BACKUPS).rev() {

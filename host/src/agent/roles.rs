@@ -35,6 +35,7 @@ use crate::{
         confinement::prepare_daemon, keys::enroll, launch::Launcher, stop::stop_selected, systemd::SYSTEM_DIRECTORY,
     },
     directory::{
+        contents::LEAVING_MAINTENANCE,
         folder::{DEFAULT_ROLES, Folder, managed},
         mode::{HostRole, HostState, Managed, Mode},
         plan::{Daemon, Role, create_mon_arguments, daemons, is_monitor_created, service},
@@ -48,8 +49,6 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 pub(super) const SERVING_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-const LEAVING_MAINTENANCE: &str = "leaving-maintenance";
 
 /// Makes the agent start the daemons without waiting for a quorum, if this machine is `host` of the configured cluster and
 /// is in maintenance. The agent updates the host's request once the monitors reply.

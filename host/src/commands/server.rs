@@ -54,9 +54,10 @@ use crate::{
     },
     directory::{
         added_osds::GROWING_BYTES_MIN,
+        contents::AGENT_LOCK,
         folder::{Folder, Listeners, block_until_unlocked, managed},
         mode::{HostRole, HostState, Managed, Mode},
-        plan::{Daemon, service},
+        plan::{Daemon, service, service_address},
     },
     startup::sequence::is_only_monitor,
     system::{monitor_commands::connect, process::RunningProcess, space::check_room},
@@ -167,7 +168,7 @@ impl Server {
         let has_all = |folder: &Folder| monitors.iter().all(|wanted| folder.monitors().any(|(_, own)| own == *wanted));
         let is_server = |folder: Folder| folder.managed().is_some_and(|managed| !managed.systemd) && has_all(&folder);
         Folder::snapshot(directory).is_ok_and(is_server)
-            && File::open(directory.join("agent.lock")).is_ok_and(|lock| lock.try_lock_shared().is_ok())
+            && File::open(directory.join(AGENT_LOCK)).is_ok_and(|lock| lock.try_lock_shared().is_ok())
             && running_daemons(directory).is_empty()
     }
 
@@ -209,18 +210,19 @@ impl Server {
         start::start_storage(&self.directory, &self.options, progress).await
     }
 
-    /// Where the gateway will listen. `None` if this start may run none, or if a floating address relies on its port.
+    /// Where the gateway will listen. `None` if this start may run none.
     #[doc(hidden)]
     pub fn gateway_address(&self) -> Result<Option<SocketAddr>> {
         let folder = self.directory.join("ika.toml").exists().then(|| Folder::snapshot(&self.directory)).transpose()?;
         if let Some(folder) = &folder {
             let Some(host) = folder.managed() else { return Ok(None) };
             let has_gateway = host.services.contains(&HostRole::S3) || self.is_first_start()?;
-            if !has_gateway || !host.state.runs_daemons() || host.floating_address.is_some() {
+            if !has_gateway || !host.state.runs_daemons() {
                 return Ok(None);
             }
         }
-        Ok(Some(Listeners::choose(folder.as_ref(), &self.options)?.s3))
+        let address = Listeners::choose(folder.as_ref(), &self.options)?.s3;
+        Ok(Some(folder.map_or(address, |folder| service_address(&folder, address))))
     }
 
     /// Whether the server has never started its gateway.

@@ -22,14 +22,17 @@ use telemetry::clock::boot_clock_now;
 use types::Time;
 
 use crate::{
-    directory::mode::FloatingAddress,
+    directory::{
+        contents::{KEEPALIVED_DIRECTORY, KEEPALIVED_FILES},
+        mode::FloatingAddress,
+    },
     system::{
         process::{RunningProcess, wait_until_ended},
         tools::{Tool, path_of},
     },
 };
 
-const CONFIGURATION_FILE: &str = "keepalived.conf";
+const CONFIGURATION_FILE: &str = KEEPALIVED_FILES[0];
 /// SIGHUP ends keepalived until it has installed its handler.
 const STARTUP: Duration = Duration::from_secs(3);
 /// The shortest time between two starts.
@@ -107,11 +110,11 @@ pub(crate) struct Keepalived {
 
 impl Keepalived {
     pub fn new(data: &Path) -> Self {
-        Self { directory: data.join("keepalived"), loaded: None, started: None }
+        Self { directory: data.join(KEEPALIVED_DIRECTORY), loaded: None, started: None }
     }
 
     fn record_path(&self) -> PathBuf {
-        self.directory.join("process")
+        self.directory.join(KEEPALIVED_FILES[1])
     }
 
     /// Starts keepalived or makes it reload, as far as that is needed.
@@ -154,8 +157,8 @@ impl Keepalived {
         let mut command = Command::new(path_of("keepalived")?);
         self.write(text)?;
         command.args(["--dont-fork", "--vrrp", "--log-console", "--no-syslog"]);
-        for (option, name) in [("--use-file", CONFIGURATION_FILE), ("--pid", "parent.pid"), ("--vrrp_pid", "vrrp.pid")]
-        {
+        let [.., parent, vrrp] = KEEPALIVED_FILES;
+        for (option, name) in [("--use-file", CONFIGURATION_FILE), ("--pid", parent), ("--vrrp_pid", vrrp)] {
             let path = self.directory.join(name);
             // After a reboot, keepalived would take another process with the recorded id for itself.
             if name.ends_with(".pid") && path.exists() {

@@ -13,6 +13,7 @@ use nix::sys::signal::Signal;
 use telemetry::clock::boot_clock_now;
 
 use super::volumes::deactivate;
+pub(crate) use crate::directory::contents::STOPPED_DIRECTORY;
 use crate::{
     directory::{
         folder::{Folder, when_unlocked},
@@ -57,8 +58,6 @@ pub async fn down_where(path: &Path, selected: impl Fn(&str) -> bool) -> Result<
     }
     Ok(stopped)
 }
-
-pub(crate) const STOPPED_DIRECTORY: &str = "stopped";
 
 /// A state of a daemon, stored as an empty file with the daemon's name in a subdirectory of the cluster directory.
 #[derive(Debug, Clone, Copy)]

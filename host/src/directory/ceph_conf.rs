@@ -10,13 +10,20 @@ use anyhow::{Context, Result};
 use client::Config;
 use platform::durable::Replacement;
 
+use super::contents::CEPH_CONF;
+
 /// A file that begins with any other line belongs to the operator.
 const FIRST_LINE: &str = "# Generated from ika.toml. Delete this line to keep your own changes.";
+
+/// The file is not synced, so a crash can leave it empty.
+pub(super) fn is_generated(text: &[u8]) -> bool {
+    text.is_empty() || text.starts_with(FIRST_LINE.as_bytes())
+}
 
 /// Brings the `ceph.conf` in the directory of `config` up to date, unless the operator maintains it. Returns its
 /// absolute path. The file holds no secret.
 pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
-    let path = path::absolute(config.folder.join("ceph.conf")).context("find the current directory")?;
+    let path = path::absolute(config.folder.join(CEPH_CONF)).context("find the current directory")?;
     let setting = |key: &str, name: PathBuf| {
         let escaped = path.with_file_name("").join(name).to_string_lossy().replace('\\', "\\\\").replace('"', "\\\"");
         format!("{key} = \"{escaped}\"\n")
@@ -37,8 +44,7 @@ pub fn write_ceph_conf(config: &Config) -> Result<PathBuf> {
     text += &global;
     match fs::read(&path) {
         Ok(stored) if stored == text.as_bytes() => return Ok(path),
-        // The file is not synced, so a crash can leave it empty.
-        Ok(stored) if !stored.is_empty() && !stored.starts_with(FIRST_LINE.as_bytes()) => return Ok(path),
+        Ok(stored) if !is_generated(&stored) => return Ok(path),
         Err(error) if error.kind() != ErrorKind::NotFound => {
             return Err(error).with_context(|| format!("read {}", path.display()));
         }

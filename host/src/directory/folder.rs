@@ -27,6 +27,7 @@ use types::{ClusterId, OsdId, Uuid};
 
 use super::{
     added_osds::{AddedOsd, Volumes},
+    contents::{DASHBOARD_PASSWORD, LOG_DIRECTORY, REMOVED_DIRECTORY, RUN_DIRECTORY, precedes_cluster_file},
     mode::{Keys, Managed, Mode, Simulated},
     ownership::check_owner,
     plan::{Daemon, unlisted_agent},
@@ -34,9 +35,9 @@ use super::{
 use crate::system::{
     files::{sync_directory, write_private},
     port::choose_free,
-    process::{RunningProcess, SPARE_PREFIX},
+    process::RunningProcess,
 };
-pub(crate) use copies::{DEFAULT_ROLES, Overwrite, SavedCopy};
+pub(crate) use copies::{DEFAULT_ROLES, MARKERS, Overwrite, SavedCopy};
 pub(crate) use disk_monitors::DiskMonitors;
 use locking::lock;
 pub use locking::when_unlocked;
@@ -137,7 +138,7 @@ impl LocalTable {
 }
 
 /// The cluster's file.
-const CLUSTER_FILE: &str = "ika.toml";
+pub(crate) const CLUSTER_FILE: &str = "ika.toml";
 
 /// Where clients find the administrator's key by themselves.
 pub(crate) const ADMIN_KEYRING: &str = "client.admin.keyring";
@@ -387,7 +388,7 @@ impl Folder {
     pub fn run_path(&self, daemon: &str) -> PathBuf {
         // Scripts take each entry of `run` for a daemon of the cluster.
         let is_unlisted = unlisted_agent(self).is_some_and(|agent| agent.name == daemon);
-        self.path.join(if is_unlisted { AGENT_DIRECTORY } else { "run" }).join(daemon)
+        self.path.join(if is_unlisted { AGENT_DIRECTORY } else { RUN_DIRECTORY }).join(daemon)
     }
 
     pub(crate) fn socket_path(&self, daemon: &str) -> PathBuf {
@@ -396,17 +397,17 @@ impl Folder {
 
     /// A daemon's log.
     pub fn log_path(&self, daemon: &str) -> PathBuf {
-        self.path.join("log").join(format!("{daemon}.log"))
+        self.path.join(LOG_DIRECTORY).join(format!("{daemon}.log"))
     }
 
     /// Where the dashboard's first password is written down.
     pub fn dashboard_password_path(&self) -> PathBuf {
-        self.path.join("dashboard-password")
+        self.path.join(DASHBOARD_PASSWORD)
     }
 
     /// Writes the dashboard's first password down, for nobody else to read.
     pub fn write_dashboard_password(&self, password: &str) -> Result<()> {
-        write_private(&self.path, "dashboard-password", format!("{password}\n"))
+        write_private(&self.path, DASHBOARD_PASSWORD, format!("{password}\n"))
     }
 
     /// The monitors by name, with their addresses.
@@ -507,7 +508,7 @@ pub enum Made {
 /// Moves a data directory into `removed` beside it, and returns its new path. Returns `None` if there is no directory.
 pub(crate) fn set_aside(data: &Path) -> Result<Option<PathBuf>> {
     let Some(name) = data.file_name().filter(|_| fs::symlink_metadata(data).is_ok()) else { return Ok(None) };
-    let removed = data.with_file_name("removed");
+    let removed = data.with_file_name(REMOVED_DIRECTORY);
     let mut names = (1..).map(|number| removed.join(format!("{}-{number}", name.display())));
     let target = names.find(|path| fs::symlink_metadata(path).is_err()).expect("the names never run out");
     let moved = fs::create_dir_all(&removed).and_then(|()| fs::rename(data, &target));
@@ -526,12 +527,12 @@ fn prepare(path: &Path) -> Result<(PathBuf, File)> {
     fs::create_dir_all(path).with_context(|| format!("create directory {}", path.display()))?;
     let path = path.canonicalize().with_context(|| format!("resolve {}", path.display()))?;
     let lock = lock(&path)?;
-    for name in ["run", "log"] {
+    for name in [RUN_DIRECTORY, LOG_DIRECTORY] {
         let folder = path.join(name);
         fs::create_dir_all(&folder).with_context(|| format!("create directory {}", folder.display()))?;
     }
     // The directory may still have the logs of daemons that no longer run here.
-    platform::private_file::restrict(&path.join("log"));
+    platform::private_file::restrict(&path.join(LOG_DIRECTORY));
     Ok((path, lock))
 }
 
@@ -559,13 +560,10 @@ fn refuse_strangers(path: &Path) -> Result<()> {
 
 /// An entry that neither the file system nor an interrupted first start has left in a directory.
 pub(crate) fn find_foreign_entry(path: &Path) -> Result<Option<String>> {
-    let ours = ["run", "log", "lock", "agent.lock", "ika.toml.new", "ika-directory.toml.new", "lost+found"];
     for entry in fs::read_dir(path).with_context(|| format!("list {}", path.display()))? {
         let name = entry.with_context(|| format!("list {}", path.display()))?.file_name();
         let name = name.to_string_lossy();
-        let mut known = ours.iter().chain(&copies::MARKERS).chain(&[ADMIN_KEYRING, "client.admin.keyring.new"]);
-        // `rm -r DIR/*` leaves the hidden records of stopped daemons.
-        if !known.any(|known| *known == name) && !name.starts_with(SPARE_PREFIX) {
+        if !precedes_cluster_file(&name) {
             return Ok(Some(name.into_owned()));
         }
     }

@@ -13,6 +13,7 @@ use types::OsdId;
 
 use super::{
     added_osds::{GROWING, Medium},
+    contents::SETTINGS_DIRECTORY,
     folder::{Folder, listen_default},
     mode::{HostRole, Keys, Mode},
 };
@@ -140,14 +141,19 @@ pub(crate) fn service(role: HostRole, host: &str) -> Option<Daemon> {
     Some(Daemon::new(role, host))
 }
 
-/// The address that a daemon keeps across restarts, if it has one.
-pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
-    // The floating address comes and goes, so only a listener on all addresses can serve it.
-    let widen = |address: SocketAddr| match folder.managed().and_then(|managed| managed.floating_address) {
+/// Where the gateway or the dashboard with this configured address listens. The floating address comes and goes, so only
+/// a listener on all addresses can serve it.
+pub(crate) fn service_address(folder: &Folder, address: SocketAddr) -> SocketAddr {
+    match folder.managed().and_then(|managed| managed.floating_address) {
         None => address,
         Some(_) if address.is_ipv4() => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
         Some(_) => (Ipv6Addr::UNSPECIFIED, address.port()).into(),
-    };
+    }
+}
+
+/// The address that a daemon keeps across restarts, if it has one.
+pub(crate) fn fixed_address(folder: &Folder, daemon: &Daemon) -> Option<SocketAddr> {
+    let widen = |address| service_address(folder, address);
     match daemon.role {
         Role::Mon => folder.all_monitors().find(|(name, _)| *name == daemon.id).map(|(_, address)| address),
         Role::Osd | Role::Mds | Role::Nfs | Role::Job | Role::Agent => None,
@@ -342,7 +348,7 @@ pub(crate) fn uses_systemd(folder: &Folder) -> bool {
 }
 
 pub(crate) fn daemon_directory(folder: &Folder, daemon: &Daemon) -> PathBuf {
-    folder.path().join("etc").join(&daemon.name)
+    folder.path().join(SETTINGS_DIRECTORY).join(&daemon.name)
 }
 
 pub(crate) fn daemon_config_path(folder: &Folder, daemon: &Daemon) -> PathBuf {

@@ -71,7 +71,8 @@ impl Drop for KeptPort {
 
 /// Refuses an address that cannot be bound.
 pub(crate) fn check_free(address: SocketAddr) -> Result<()> {
-    if KEPT.lock().unwrap_or_else(PoisonError::into_inner).contains(&address) {
+    let covers = |kept: &SocketAddr| *kept == address || (kept.ip().is_unspecified() && kept.port() == address.port());
+    if KEPT.lock().unwrap_or_else(PoisonError::into_inner).iter().any(covers) {
         return Ok(());
     }
     match TcpListener::bind(address) {

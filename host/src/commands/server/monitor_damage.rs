@@ -8,11 +8,9 @@ use anyhow::{Context, Result};
 
 use crate::{
     daemons::launch::{Failure, Launcher, Report},
-    directory::{folder::Folder, labels::BACKUP_FILE},
+    directory::{contents::DAMAGED_PREFIX, folder::Folder, labels::BACKUP_FILE},
     system::files::sync_directory,
 };
-
-const DAMAGED_PREFIX: &str = "damaged-";
 
 /// Whether a monitor has exited because of its store's content. A retired monitor must not be rebuilt.
 fn names_damage(cause: &str) -> bool {

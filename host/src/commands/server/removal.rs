@@ -1,7 +1,8 @@
 //! `ika server --uninstall --delete-data`: deletes the files of a server.
 //!
 //! Invariants
-//! 1. Only the named directories lose files, and only files with the names that ika gives them. No link is followed.
+//! 1. Only the named directories lose files, and only those that `directory::contents` knows as ika's. No link is
+//!    followed, and no other file system is entered.
 //! 2. The cluster directory goes last, and its `ika.toml` last in it, so a repeated command completes the deletion.
 
 use std::{
@@ -22,38 +23,14 @@ use crate::{
     agent::duties::lock_agent,
     daemons::stop::running_daemons,
     directory::{
-        folder::Folder,
+        contents::{LOST_AND_FOUND, Owner, owner_of},
+        folder::{CLUSTER_FILE, Folder},
         labels::{LABEL_FILE, holds_osd},
         mode::HostState,
         ownership::check_not_a_copy,
     },
     startup::sequence::is_only_monitor,
 };
-
-const NAMES: [&str; 20] = [
-    "agent",
-    "agent.lock",
-    "backups",
-    "ceph.conf",
-    "dashboard-password",
-    "default-roles",
-    "etc",
-    "keepalived",
-    "leaving-maintenance",
-    "lock",
-    "log",
-    "minio-aliases",
-    "removed",
-    "restore-begun",
-    "restore-finished",
-    "run",
-    "sockets",
-    "standby",
-    "stopped",
-    LABEL_FILE,
-];
-/// These begin the names of the daemons' directories, keys and records.
-const PREFIXES: [&str; 8] = ["mon.", "osd.", "osd-", "mgr.", "nfs.", "client.", "damaged-mon.", ".run."];
 
 /// Refuses a deletion that would harm other hosts, or leave a part of the server behind. Returns the DB directories.
 fn check(directories: &Directories, folder: &Folder, options: &ServerOptions) -> Result<Vec<PathBuf>> {
@@ -77,21 +54,29 @@ fn check(directories: &Directories, folder: &Folder, options: &ServerOptions) ->
     db_directories::find_all(folder, options)
 }
 
-/// Returns the entries that stay.
-fn empty(directory: &Path) -> Result<Vec<PathBuf>> {
+/// Deletes the entries of `directory` that `owner` gives to the server. Returns those that stay.
+fn empty(directory: &Path, folder: &Folder, owner: &dyn Fn(&Path, fs::FileType) -> Owner) -> Result<Vec<PathBuf>> {
     let entries = fs::read_dir(directory).and_then(Iterator::collect::<std::io::Result<Vec<_>>>);
     let mut entries = entries.with_context(|| format!("list {}", directory.display()))?;
-    entries.sort_by_key(|entry| (entry.file_name() == "ika.toml", entry.file_name() == LABEL_FILE));
+    // The last ones prove whose the others are.
+    let last = ["block", "monitor.json", LABEL_FILE, CLUSTER_FILE];
+    entries.sort_by_key(|entry| (last.iter().position(|name| entry.file_name() == *name), entry.file_name()));
     let (device, mut left) = (fs::metadata(directory)?.dev(), Vec::new());
     for entry in entries {
         let (name, path, found) = (entry.file_name().to_string_lossy().into_owned(), entry.path(), entry.metadata()?);
-        let is_own = name == "ika.toml" || NAMES.contains(&&*name) || PREFIXES.iter().any(|it| name.starts_with(it));
-        if !is_own || (found.is_dir() && found.dev() != device) {
-            left.extend((name != "lost+found").then_some(path));
-            continue;
+        let staying = match owner(&path, found.file_type()) {
+            Owner::User if name == LOST_AND_FOUND => continue,
+            Owner::User => vec![path.clone()],
+            _ if !found.is_dir() => Vec::new(),
+            _ if found.dev() != device => vec![path.clone()],
+            Owner::Server => empty(&path, folder, &|_, _| Owner::Server)?,
+            Owner::Shared => empty(&path, folder, &|path, kind| owner_of(folder, Some(&name), path, kind))?,
+        };
+        if staying.is_empty() {
+            let removed = if found.is_dir() { fs::remove_dir(&path) } else { fs::remove_file(&path) };
+            removed.with_context(|| format!("delete {}", path.display()))?;
         }
-        let removed = if found.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
-        removed.with_context(|| format!("delete {}", path.display()))?;
+        left.extend(staying);
     }
     Ok(left)
 }
@@ -103,7 +88,8 @@ pub async fn delete_server(options: &ServerOptions) -> Result<Vec<String>> {
     let directories = Directories::inspect(options)?;
     let main = &directories.main;
     ensure!(directories.state == MainState::Present, "{} holds no server, so nothing was deleted", main.display());
-    let databases = check(&directories, &Folder::snapshot(main)?, options)?;
+    let folder = Folder::snapshot(main)?;
+    let databases = check(&directories, &folder, options)?;
     let mut lines = Vec::from_iter(remove_own_unit(main).await?);
     let _lock = lock_agent(main).await.context("stop the server before you delete its data")?;
     ensure!(
@@ -116,9 +102,9 @@ pub async fn delete_server(options: &ServerOptions) -> Result<Vec<String>> {
     }
     let further = directories.labelled()?.into_iter().map(|(path, _)| path).filter(|path| path != main);
     for directory in further.chain([main.as_path()]) {
-        let left = empty(directory)?;
+        let left = empty(directory, &folder, &|path, kind| owner_of(&folder, None, path, kind))?;
         lines.push(format!("Deleted the server's data in {}.", directory.display()));
-        lines.extend(left.iter().map(|path| format!("Kept {}, which is not the server's.", path.display())));
+        lines.extend(left.iter().map(|path| format!("Kept {}, which ika does not know as its own.", path.display())));
     }
     Ok(lines)
 }

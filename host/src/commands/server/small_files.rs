@@ -25,14 +25,13 @@ use serde::{Deserialize, Serialize};
 use crate::{
     agent::duties::Agent,
     directory::{
-        folder::Folder,
+        contents::SMALL_FILES,
+        folder::{CLUSTER_FILE, Folder},
         labels::{BACKUPS_DIRECTORY, LABEL_FILE, holds_osd, provide_backups_directory},
     },
     system::files::write_private,
 };
 
-const COPY_FILE: &str = "small-files";
-const CLUSTER_FILE: &str = "ika.toml";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A file that is younger may change again within one tick of its file system's clock.
 const SETTLED_AFTER: Duration = Duration::from_secs(2);
@@ -75,7 +74,7 @@ impl Saved {
 }
 
 fn read_copies(directory: &Path) -> Option<Copies> {
-    let path = directory.join(BACKUPS_DIRECTORY).join(COPY_FILE);
+    let path = directory.join(BACKUPS_DIRECTORY).join(SMALL_FILES);
     fs::metadata(&path).ok().filter(|file| file.uid() == Uid::effective().as_raw())?;
     let text = fs::read_to_string(path).ok()?;
     let (first, _) = text.split_once('\n').filter(|(first, second)| first == second)?;
@@ -127,7 +126,7 @@ fn update(directory: &Path) -> Result<bool> {
     }
     if copies != before {
         let line = serde_json::to_string(&copies)?;
-        write_private(&provide_backups_directory(directory)?, COPY_FILE, format!("{line}\n{line}"))?;
+        write_private(&provide_backups_directory(directory)?, SMALL_FILES, format!("{line}\n{line}"))?;
     }
     Ok(copies.values().any(|saved| saved.modified.is_none()))
 }

@@ -21,7 +21,7 @@ use crate::{
 /// Present in a server whose roles the operator has never chosen, so that it may add one on demand.
 pub(crate) const DEFAULT_ROLES: &str = "default-roles";
 /// Empty files of the cluster directory that later starts of `ika server` depend on.
-pub(super) const MARKERS: [&str; 4] = [DEFAULT_ROLES, "minio-aliases", "restore-begun", "restore-finished"];
+pub(crate) const MARKERS: [&str; 4] = [DEFAULT_ROLES, "minio-aliases", "restore-begun", "restore-finished"];
 /// How long a change waits for a directory that hangs.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
