@@ -19,6 +19,11 @@ pub fn reduced_size(osds: usize) -> Option<u32> {
     u32::try_from(osds).ok().filter(|osds| (1..FULL_SIZE).contains(osds))
 }
 
+/// Whether a further replica costs too much space to be added without a goal of the operator (decision 0830).
+pub fn halves_usable_space(had_bytes: u64, remaining_bytes: u64) -> bool {
+    remaining_bytes < had_bytes / 2
+}
+
 /// The config-key with the value to which ika has lowered `osd_pool_default_size` for managed hosts. Any other
 /// configured size is the operator's.
 pub const REDUCED_SIZE_KEY: &str = records::REDUCED_POOL_SIZE.pattern;

@@ -19,7 +19,9 @@ mod topology;
 pub use ::records::hosts::DiskUse;
 pub use conversion::{S3_DATA_POOL, Stage};
 pub use copies::Copies;
-pub use growth::{FULL_SIZE, Growth, REDUCED_SIZE_KEY, Reduction, SIZE_OPTION, configured_size, reduced_size};
+pub use growth::{
+    FULL_SIZE, Growth, REDUCED_SIZE_KEY, Reduction, SIZE_OPTION, configured_size, halves_usable_space, reduced_size,
+};
 pub use summary::{Goal, Summary, describe, describe_briefly};
 pub use survival::{Finding, PoolSurvival, Survival, Tally, Verdict, assess};
 pub use topology::{Disk, Level, Place, Service, Topology, disk_names};

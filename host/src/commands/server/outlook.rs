@@ -11,10 +11,10 @@ use std::{
 
 use anyhow::{Context, Result};
 use platform::storage::{Disk, probe};
-use protection::FULL_SIZE;
+use protection::{FULL_SIZE, halves_usable_space};
 use types::format_size;
 
-use super::directories::{Directories, MainState};
+use super::directories::{Directories, MainState, device_of};
 use crate::{
     directory::folder::Folder,
     startup::sequence::is_only_monitor,
@@ -66,7 +66,7 @@ impl Layout {
 
     /// Whether the planner withholds the replica that follows this many, because it would halve the usable space.
     fn withholds_replica_after(&self, replicas: usize) -> bool {
-        self.usable_bytes(replicas + 1) < self.capacities[replicas - 1] / 2
+        halves_usable_space(self.capacities[replicas - 1], self.usable_bytes(replicas + 1))
     }
 
     fn describe(&self, replicas: usize) -> String {
@@ -108,6 +108,13 @@ fn compare(before: Option<&Layout>, after: &Layout) -> Vec<String> {
     lines
 }
 
+/// A mistyped path or a missing mount would give a server on other disks an OSD on the system disk.
+fn warn_of_system_disk(main: &Path, new: &[&Path]) -> Vec<String> {
+    let is_on_root = |path: &Path| device_of(path) == device_of(Path::new("/"));
+    let suspects = new.iter().filter(|path| is_on_root(path) && !is_on_root(main)).map(|path| path.display());
+    suspects.map(|path| format!("  warning: {path} is on the root file system; check its name and its mount")).collect()
+}
+
 /// The lines of a note. It is empty if no further directory is new, or if a new one only replaces a missing one.
 pub(super) fn of_new_directories(directories: &Directories, folder: Option<&Folder>) -> Result<Vec<String>> {
     let (all, empty): (Vec<&Path>, Vec<&Path>) = (directories.all().collect(), directories.empty().collect());
@@ -127,7 +134,8 @@ pub(super) fn of_new_directories(directories: &Directories, folder: Option<&Fold
     let stores: Vec<PathBuf> = stores.map(|block| block.with_file_name("")).collect();
     let present: Vec<&Path> = all.iter().copied().filter(|path| !empty.contains(path)).collect();
     let before = folder.map(|_| Layout::measure(&present, &stores)).transpose()?;
-    let lines = compare(before.as_ref(), &Layout::measure(&all, &stores)?);
+    let mut lines = compare(before.as_ref(), &Layout::measure(&all, &stores)?);
+    lines.extend(warn_of_system_disk(&directories.main, &empty));
     Ok([format!("{heading}; with the default replicas on this host alone:")].into_iter().chain(lines).collect())
 }
 
@@ -145,6 +153,13 @@ mod tests {
         assert_eq!([1, 2].map(|replicas| usable(&[50, 2], replicas)), [52, 2]);
         assert_eq!([2, 3].map(|replicas| usable(&[100, 30, 30, 30], replicas)), [90, 45]);
         assert_eq!(usable(&[30; 4], 3), 40);
+    }
+
+    #[test]
+    fn a_new_directory_on_the_system_disk_is_named_unless_the_server_is_there() {
+        let (other, missing) = (Path::new("/proc"), Path::new("/mistyped-mount/ika"));
+        assert!(warn_of_system_disk(other, &[other, missing]).concat().contains("/mistyped-mount/ika is on the root"));
+        assert!(warn_of_system_disk(Path::new("/"), &[missing]).is_empty());
     }
 
     #[test]

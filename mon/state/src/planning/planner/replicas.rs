@@ -142,7 +142,7 @@ fn check_usable_space(view: &View<'_>, before: &ClusterMap, after: &ClusterMap) 
         let Some(capacity) = capacities.get(former.size as usize - 1) else { continue };
         let had = capacity / 1000 * u64::from(before.full_ratios.full_permille);
         let remains = map::available_bytes(after, pool, &empty);
-        if remains < had / 2 {
+        if protection::halves_usable_space(had, remains) {
             let [had, remains] = [had, remains].map(format_size);
             return Err(Error::full(format!(
                 "the usable space would fall from {had} to {remains}; add a larger disk, remove the small one with \
