@@ -37,6 +37,7 @@ use restore::Restore;
 use settings::Settings;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+const ADDRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the gateway may take to reply before the operator gets a hint.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// How long a manager that replies may take to become active before the server is announced without it.
@@ -166,7 +167,7 @@ async fn start_and_supervise(server: &Server, settings: &Settings, restore: Opti
         announce(server, early_port.as_ref(), settings.is_quiet).await?;
         // Only a server without a gateway still has the port.
         platform::pause(early_port::LINGER).await;
-        drop(early_port);
+        early_port.iter().for_each(EarlyPort::close_if_kept);
         std::future::pending().await
     };
     server.agent().set_certificate_loader(crate::host_options::load_certificate);
@@ -209,7 +210,10 @@ async fn announce(server: &Server, early_port: Option<&EarlyPort>, is_quiet: boo
         let reachable = SocketAddr::new(addresses.listen, port);
         let replied = async || {
             if let Some(port) = early_port.filter(|_| role == "s3") {
-                port.passed_on().await;
+                tokio::select! {
+                    () = port.passed_on() => {}
+                    () = wait_for_other_gateway_address(server, port.address) => port.close_if_kept(),
+                }
             }
             wait_for_reply(reachable).await;
         };
@@ -231,11 +235,24 @@ async fn announce(server: &Server, early_port: Option<&EarlyPort>, is_quiet: boo
         let is_off = has_option(directory, &addresses.host, role, "--metrics-only")?;
         let (name, path) = if is_off { ("metrics", "/metrics") } else { (name, "") };
         let scheme = scheme_of(directory, &addresses.host, role)?;
+        if role == "s3" && scheme == "https" && !has_option(directory, &addresses.host, role, "--endpoint")? {
+            say(&format!(
+                "clients must use a name that the certificate has; to make `ika s3 env` print that name, run \
+                 `ika config set s3 s3_endpoint https://NAME:{port}` and start the server again"
+            ));
+        }
         row(&mut text, name, format_args!("{scheme}://{reachable}{path}{note}"));
     }
     row(&mut text, "monitors", addresses.monitors.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
     row(&mut text, "commands", export_line(&directory.join("ika.toml")));
     print(if is_quiet { &heading } else { &text })
+}
+
+/// The agent may find that a floating address was set or removed while the server was stopped.
+async fn wait_for_other_gateway_address(server: &Server, former: SocketAddr) {
+    while !matches!(server.gateway_address(), Ok(Some(address)) if address != former) {
+        platform::pause(ADDRESS_INTERVAL).await;
+    }
 }
 
 /// The dashboard replies with 503 until a manager is active. With TLS, the reply is an alert, and this returns at once.

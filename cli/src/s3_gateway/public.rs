@@ -18,6 +18,9 @@ pub(super) async fn set(s3: &Administration, bucket: &str, prefix: Option<String
     let client = s3.as_user(&s3.bucket_owner(bucket).await?).await?;
     let outcome = change(&client, bucket, prefix.as_deref()).await;
     outcome.and(client.close().await)?;
+    if prefix.as_ref().is_some_and(|prefix| prefix.starts_with('/')) {
+        console.remark("warning: the names of objects rarely begin with `/`; to publish a directory, omit the slash");
+    }
     console.remark(&match prefix {
         Some(prefix) => format!("anyone can now download {bucket}/{prefix}*; --off makes the bucket private again"),
         None => format!("{bucket} is private"),
@@ -49,7 +52,7 @@ async fn change(client: &UserClient, bucket: &str, prefix: Option<&str>) -> Resu
     client.raw_document(request("DELETE"), Bytes::new()).await?;
     let status =
         client.raw_document(RawRequest { query: &[("policyStatus", "")], ..request("GET") }, Bytes::new()).await?;
-    if String::from_utf8_lossy(&status).to_lowercase().contains("<ispublic>true") {
+    if s3::is_public_status(&status)? {
         return Err(Error::invalid(format!(
             "the ACL of bucket `{bucket}` is still public; change it with an S3 client"
         )));

@@ -64,6 +64,6 @@ pub fn execute(S3Verb::Run(options): &S3Verb) -> Result<()> {
             None => claim.context("the port has no listener")?.take().context("take the port over from the server")?,
         };
         announce_ready(&format!("s3.{} serves on {address}{suffix}", options.id));
-        Ok(server.run_with_accepted(listener, accepted, metrics, shutdown).await?)
+        Ok(server.run_with_relayed(listener, accepted, metrics, shutdown).await?)
     })
 }

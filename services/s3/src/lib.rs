@@ -86,6 +86,6 @@ pub use s3_workers::{BucketCheck, DamagedVersion, Relocated, Repairs, Swept};
 pub use s3_workers::{Destination, Destinations, Purpose};
 #[doc(hidden)]
 pub use server::serve_metrics;
-pub use server::{Certificate, HttpOptions, Server, listen};
+pub use server::{Certificate, HttpOptions, Relayed, Server, listen};
 pub use trace::{Trace, TraceEvent, TraceFilter, TracedRequest};
-pub use user_client::{ListedObject, Listing, UserClient, check_bucket_name};
+pub use user_client::{ListedObject, Listing, UserClient, check_bucket_name, is_public_status};

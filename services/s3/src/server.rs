@@ -3,7 +3,12 @@
 //! At the limit of connections, the gateway closes each connection after its reply, so that further clients get their
 //! turn. An idle connection keeps its place until `--idle-timeout`.
 
-use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use client::Cluster;
@@ -39,6 +44,25 @@ use crate::{
 };
 
 pub use tls::Certificate;
+
+/// The client of a connection whose TLS session ends in another process of this host, which relays the plain text.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Relayed {
+    pub peer: IpAddr,
+    pub is_tls_1_3: bool,
+}
+
+impl Relayed {
+    pub fn new(peer: IpAddr, is_tls_1_3: bool) -> Self {
+        Self { peer, is_tls_1_3 }
+    }
+}
+
+fn tls_version(is_newest: bool) -> &'static str {
+    if is_newest { "1.3" } else { "1.2" }
+}
 
 /// Concurrent connections for metrics; more wait to be accepted.
 const READERS_MAX: usize = 64;
@@ -145,6 +169,19 @@ impl Server {
         metrics: Option<TcpListener>,
         shutdown: impl Future<Output = ()>,
     ) -> client::Result<()> {
+        let accepted = accepted.into_iter().map(|stream| (stream, None)).collect();
+        self.run_with_relayed(listener, accepted, metrics, shutdown).await
+    }
+
+    /// [`Self::run_with_accepted`] for connections of which some are relayed.
+    #[doc(hidden)]
+    pub async fn run_with_relayed(
+        &self,
+        listener: TcpListener,
+        accepted: Vec<(TcpStream, Option<Relayed>)>,
+        metrics: Option<TcpListener>,
+        shutdown: impl Future<Output = ()>,
+    ) -> client::Result<()> {
         // Only these lines are generic, so the caller's crate does not compile the server.
         let (stop, stopped) = oneshot::channel();
         let mut serving = self.serve_until(listener, accepted, metrics, stopped);
@@ -158,7 +195,7 @@ impl Server {
     fn serve_until(
         &self,
         listener: TcpListener,
-        accepted: Vec<TcpStream>,
+        accepted: Vec<(TcpStream, Option<Relayed>)>,
         metrics: Option<TcpListener>,
         mut stopped: oneshot::Receiver<()>,
     ) -> BoxFuture<'_, client::Result<()>> {
@@ -192,7 +229,7 @@ impl Server {
                     async move {
                         match waiting {
                             Some(stream) => Ok(stream),
-                            None => listener.accept().await.map(|(stream, _)| stream),
+                            None => listener.accept().await.map(|(stream, _)| (stream, None)),
                         }
                     }
                 };
@@ -224,20 +261,26 @@ impl Server {
         })
     }
 
-    async fn serve(self, stream: TcpStream, slot: OwnedSemaphorePermit, pipeline: Arc<Pipeline>, watcher: Watcher) {
+    async fn serve(
+        self,
+        (stream, relayed): (TcpStream, Option<Relayed>),
+        slot: OwnedSemaphorePermit,
+        pipeline: Arc<Pipeline>,
+        watcher: Watcher,
+    ) {
         self.gateway.note_connection(1);
-        let peer = stream.peer_addr().ok().map(|address| address.ip());
+        let peer = relayed.map(|client| client.peer).or_else(|| stream.peer_addr().ok().map(|address| address.ip()));
+        let version = relayed.map(|client| tls_version(client.is_tls_1_3));
         let (slot, accepted) = (Arc::new(slot), boot_clock_now());
-        let connection = Connection { slot, unread: Arc::default(), accepted, peer, tls_version: None };
+        let connection = Connection { slot, unread: Arc::default(), accepted, peer, tls_version: version };
         let timeout = self.options.idle_timeout;
         let socket = Socket::new(stream, timeout, Arc::clone(&connection.unread));
-        let outcome = match &self.options.certificate {
+        let outcome = match self.options.certificate.as_ref().filter(|_| relayed.is_none()) {
             None => serve_http(socket, connection, pipeline, watcher, &self.options).await,
             Some(certificate) => match within(timeout, certificate.acceptor().accept(socket)).await {
                 Some(Ok(stream)) => {
                     let is_newest = stream.get_ref().1.protocol_version() == Some(rustls::ProtocolVersion::TLSv1_3);
-                    let connection =
-                        Connection { tls_version: Some(if is_newest { "1.3" } else { "1.2" }), ..connection };
+                    let connection = Connection { tls_version: Some(tls_version(is_newest)), ..connection };
                     serve_http(stream, connection, pipeline, watcher, &self.options).await
                 }
                 Some(Err(error)) => Err(error.into()),

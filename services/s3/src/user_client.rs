@@ -104,6 +104,16 @@ pub fn check_bucket_name(name: &str) -> Result<()> {
     )))
 }
 
+/// Whether a reply to `GetBucketPolicyStatus` says that the bucket is public.
+///
+/// # Errors
+/// `Internal` when the document is not such a reply.
+pub fn is_public_status(document: &[u8]) -> Result<bool> {
+    let verdict =
+        Element::parse(document).and_then(|status| Some(status.text("IsPublic")?.eq_ignore_ascii_case("true")));
+    verdict.ok_or_else(|| Error::internal("invalid policy status: expected an XML document with IsPublic"))
+}
+
 /// An S3 client for one user that needs no gateway and no key.
 ///
 /// It has a connection of its own to the cluster. From its first write until it is closed or dropped, it renews a record

@@ -26,10 +26,10 @@ pub(super) const ENDPOINTS: &[Endpoint] = &[Endpoint::new(
 async fn is_public(call: &Call, s3: &Administration, bucket: String) -> Result<(String, Option<bool>)> {
     s3::check_bucket_name(&bucket)?;
     let request = RawRequest { method: "GET", bucket: &bucket, query: &[("policyStatus", "")], ..Default::default() };
-    let status = async { Requester::for_bucket(call, s3, &bucket).await?.element(request).await };
+    let status = async { Ok::<_, Error>(Requester::for_bucket(call, s3, &bucket).await?.document(request, "").await?) };
     let verdict = match status.await {
         Err(error) if matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound) => None,
-        status => status?.text("IsPublic").map(|text| text.eq_ignore_ascii_case("true")),
+        status => Some(s3::is_public_status(&status?)?),
     };
     Ok((bucket, verdict))
 }
