@@ -16,7 +16,7 @@ use types::Error;
 
 use crate::{arguments::fleet::SetAddress, host_setup::resolve, local_cluster::own_program};
 
-pub const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Resolves an address to listen on. Of the addresses of a DNS name, it picks the first that belongs to this host.
 pub fn resolve_listen(text: &str) -> Result<IpAddr> {
@@ -38,10 +38,15 @@ pub fn resolve_listen(text: &str) -> Result<IpAddr> {
     }
 }
 
+/// Connects to the cluster of a directory that a command has just set up.
+pub async fn connect_from(directory: &Path) -> Result<Cluster> {
+    let options = Options { timeout: Some(REPLY_TIMEOUT), ..Options::default() };
+    Ok(Cluster::connect_with(&Config::load(&directory.join("ika.toml"))?, options).await?)
+}
+
 /// Sets `cluster_network` in the cluster of this directory.
 pub async fn set_cluster_network(directory: &Path, subnets: &Subnets) -> Result<()> {
-    let options = Options { timeout: Some(REPLY_TIMEOUT), ..Options::default() };
-    let cluster = Cluster::connect_with(&Config::load(&directory.join("ika.toml"))?, options).await?;
+    let cluster = connect_from(directory).await?;
     let words = ["config", "set", "global", CLUSTER_NETWORK, &subnets.to_string()];
     cluster.command_line(&words, Vec::new()).await.map(drop).context("set the cluster network")
 }

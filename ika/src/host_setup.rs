@@ -6,18 +6,19 @@ use std::{
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use client::{Cluster, CommandArguments, Config, Options};
+use client::CommandArguments;
 use local::{
     JoinOptions, WantedOsds,
     hosts::{self, HostOptions, SYSTEM_DIRECTORY, SetUp, Supervisor},
 };
+use protection::Stage;
 use serde_json::Value;
 
 use crate::{
     arguments::host::{HostSetup, Init, Join, SupervisorChoice},
     daemon::{current_thread, this_host},
     disks::storage_options,
-    host_network::{REPLY_TIMEOUT, resolve_listen, set_cluster_network},
+    host_network::{connect_from, resolve_listen, set_cluster_network},
     host_options::url_scheme,
     local_cluster::{own_program, print, row, say, start_log},
 };
@@ -132,18 +133,22 @@ pub async fn join(arguments: &Join, mut options: JoinOptions) -> Result<()> {
     finish(set_up)
 }
 
-/// With this goal, the monitors give each of two storage hosts one replica.
+/// Whether the goal must be set. Only a goal `host` that the operator has stated gives each of two hosts one replica.
+fn must_state_goal(goal: &str, is_stated: bool, has_erasure_code: bool) -> Result<bool> {
+    let is_lower = matches!(goal, "none" | "disk");
+    ensure!(
+        !(is_lower && has_erasure_code),
+        "the S3 data is erasure-coded, and that command moves it back to replicas"
+    );
+    Ok(is_lower || (goal == "host" && !is_stated && !has_erasure_code))
+}
+
 async fn raise_goal_to_host(directory: &Path) -> Result<()> {
-    let options = Options { timeout: Some(REPLY_TIMEOUT), ..Options::default() };
-    let cluster = Cluster::connect_with(&Config::load(&directory.join("ika.toml"))?, options).await?;
+    let cluster = connect_from(directory).await?;
     let report: Value = cluster.command_as("protection", CommandArguments::new()).await?;
     let goal = report["goal"].as_str().context("the monitors name no goal")?;
-    // A new goal would also move erasure-coded S3 data back to replicas. A cluster with three storage hosts needs none.
-    if matches!(goal, "none" | "disk") {
-        ensure!(
-            !report["pools"].as_object().is_some_and(|pools| pools.keys().any(|pool| pool.starts_with(".s3.data."))),
-            "the S3 data is erasure-coded, and that command moves it back to replicas"
-        );
+    let has_erasure_code = cluster.map().pools.values().any(|pool| Stage::of(pool).is_some_and(Stage::is_target));
+    if must_state_goal(goal, report["goal_stated"] == true, has_erasure_code)? {
         cluster.command_line(&["protection", "set", "host"], Vec::new()).await?;
         say("the protection goal is now `host`; `ika protection` shows when the data has moved");
     }
@@ -178,6 +183,14 @@ fn finish(set_up: Option<SetUp>) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_tie_breaker_states_the_goal_host_but_lowers_none_and_ends_no_erasure_code() {
+        let decide = |goal, is_stated, is_coded| must_state_goal(goal, is_stated, is_coded).ok();
+        assert_eq!([decide("disk", true, false), decide("host", false, false)], [Some(true); 2]);
+        assert_eq!([decide("host", true, false), decide("rack", false, false)], [Some(false); 2]);
+        assert_eq!([decide("host", false, true), decide("disk", true, true)], [Some(false), None]);
+    }
 
     #[test]
     fn an_address_may_lack_its_port() {
