@@ -7,7 +7,10 @@ use replies::commands::find;
 use tokio::{sync::OnceCell, time::timeout};
 
 use crate::{
-    ArgumentCheck, CommandTree, Console, HostSettings, arguments::WordOptions, monitor, offline, quorum, rows,
+    ArgumentCheck, CommandTree, Console, HostSettings,
+    arguments::WordOptions,
+    connection::{START_WAIT, STATUS_START_WAIT},
+    monitor, offline, quorum, rows,
 };
 
 /// How long a command that this program does not know waits for monitors that might know it.
@@ -74,10 +77,9 @@ impl<'a> Call<'a> {
     async fn connect(&self) -> Result<&Cluster> {
         let connect = async || {
             let config = self.options.connection.load_config()?;
-            if self.row.is_some_and(|row| row.words == "status") {
-                self.options.connection.check_not_stopped(&config).await?;
-            }
-            self.options.connection.connect_to(&config).await.map(|cluster| (config, cluster))
+            let is_status = self.row.is_some_and(|row| row.words == "status");
+            let start_wait = if is_status { STATUS_START_WAIT } else { START_WAIT };
+            self.options.connection.connect_to(&config, start_wait).await.map(|cluster| (config, cluster))
         };
         Ok(&self.connected.get_or_try_init(connect).await?.1)
     }

@@ -21,9 +21,9 @@ use crate::{
 
 const HEADING: &str = "Connection options";
 /// How long a server that is started together with a command may take to show that it runs.
-const START_WAIT: Duration = Duration::from_secs(3);
+pub(crate) const START_WAIT: Duration = Duration::from_secs(3);
 /// [`START_WAIT`] for `ika status`, which is how a user asks whether the server runs.
-const STATUS_START_WAIT: Duration = Duration::from_millis(500);
+pub(crate) const STATUS_START_WAIT: Duration = Duration::from_millis(500);
 
 /// Says why the monitors of a configuration cannot reply, if this host knows that.
 pub type StopCheck = fn(&Config) -> Option<String>;
@@ -92,21 +92,13 @@ impl Connection {
 
     /// Connects. Without a quorum it fails after `--timeout`, or else after a minute, or once the server is found stopped.
     pub async fn connect(&self) -> Result<Cluster> {
-        self.connect_to(&self.load_config()?).await
+        self.connect_to(&self.load_config()?, START_WAIT).await
     }
 
-    /// Fails almost at once if the server is stopped, unless `--timeout` asks to wait.
-    pub(crate) async fn check_not_stopped(&self, config: &Config) -> Result<()> {
-        let reason = || STOP_CHECK.get().filter(|_| self.timeout.is_none()).and_then(|check| check(config));
-        if reason().is_some() {
-            platform::pause(STATUS_START_WAIT).await;
-        }
-        reason().map_or(Ok(()), |reason| Err(Error::retry(reason)))
-    }
-
-    pub(crate) async fn connect_to(&self, config: &Config) -> Result<Cluster> {
+    /// Fails if the server is still stopped after `start_wait`, unless `--timeout` asks to wait.
+    pub(crate) async fn connect_to(&self, config: &Config, start_wait: Duration) -> Result<Cluster> {
         let stopped = async {
-            platform::pause(START_WAIT).await;
+            platform::pause(start_wait).await;
             match STOP_CHECK.get().and_then(|check| check(config)) {
                 Some(reason) if self.timeout.is_none() => return Error::retry(reason),
                 Some(reason) if !self.format.is_json() => self.console().remark(&format!("ika: {reason}")),
