@@ -19,12 +19,9 @@ use crate::{
     image,
 };
 
-/// More names help nobody who completes one.
-const BUCKET_NAMES_MAX: usize = 1000;
-
 pub async fn bucket_names(cluster: &Cluster) -> Result<Vec<String>> {
     let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(Vec::new()) };
-    Ok(s3.usage_page("", BUCKET_NAMES_MAX).await?.rows.into_iter().map(|(usage, _)| usage.bucket.name).collect())
+    s3.all_bucket_names().await
 }
 
 /// Each pool and namespace that may have images.

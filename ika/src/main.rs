@@ -54,9 +54,12 @@ fn main() -> ExitCode {
     let arguments = arguments::mount::from_mount_helper(&arguments).unwrap_or(arguments);
     let line = CommandLine::resolve(&commands::tree(), &arguments);
     cli::set_stop_check(discovery::stopped_server);
-    if arguments.get(1).is_some_and(|word| word == completion::REQUEST) {
+    if let Some(word) =
+        arguments.get(1).filter(|word| *word == completion::REQUEST || *word == completion::WORD_REQUEST)
+    {
         cli::set_config_fallback(|missing| discovery::find(missing, false));
-        return completion::print_names(&texts(&arguments[2..]));
+        let print = if word == completion::REQUEST { completion::print_names } else { completion::print_offers };
+        return print(&texts(&arguments[2..]));
     }
     cli::set_config_fallback(match line.effect {
         Effect::Reads | Effect::Creates => |missing| discovery::find(missing, false),

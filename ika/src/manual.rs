@@ -94,9 +94,12 @@ pub fn complete(shell: Shell) -> Result<()> {
 }
 
 fn completions(shell: Shell) -> Vec<u8> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut commands(), "ika", &mut script);
-    crate::completion::with_names(shell, &String::from_utf8_lossy(&script)).into_bytes()
+    let generate = || {
+        let mut script = Vec::new();
+        clap_complete::generate(shell, &mut commands(), "ika", &mut script);
+        String::from_utf8_lossy(&script).into_owned()
+    };
+    crate::completion::script(shell, generate).into_bytes()
 }
 
 /// `ika man WORDS`: one page on standard output; or all of them into a folder.

@@ -199,9 +199,12 @@ fn the_short_help_fits_a_screen_and_each_of_its_commands_has_a_valid_example() {
 fn every_shell_completes_commands() {
     for shell in Shell::value_variants() {
         let script = String::from_utf8(completions(*shell)).unwrap();
+        if [Shell::Zsh, Shell::Fish].contains(shell) {
+            assert!(script.contains(crate::completion::WORD_REQUEST), "{shell}");
+            continue;
+        }
         assert!(script.contains("autoscale-status") && script.contains("dashboard"), "{shell}");
-        let has_names = [Shell::Bash, Shell::Zsh, Shell::Fish].contains(shell);
-        assert_eq!(script.contains(crate::completion::REQUEST), has_names, "{shell}");
+        assert_eq!(script.contains(crate::completion::REQUEST), *shell == Shell::Bash, "{shell}");
     }
     let mut bash = std::process::Command::new("bash").arg("-n").stdin(std::process::Stdio::piped()).spawn().unwrap();
     std::io::Write::write_all(&mut bash.stdin.take().unwrap(), &completions(Shell::Bash)).unwrap();
