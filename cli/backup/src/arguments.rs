@@ -277,6 +277,9 @@ pub struct Restore {
     /// Store an image's data in this pool, or in the image's pool for "" [default: its original data pool]
     #[arg(long, value_name = "POOL")]
     pub data_pool: Option<String>,
+    /// Print the progress as a line of JSON on standard error each second, for the dashboard
+    #[arg(long, hide = true)]
+    pub report_progress: bool,
     #[command(flatten)]
     pub rate: Rate,
 }

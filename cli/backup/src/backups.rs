@@ -15,7 +15,7 @@ use types::Release;
 use crate::{
     arguments::{BackupVerb, Place, Rate, Restore, Timing},
     coverage, files,
-    invocation::{Invocation, with_progress},
+    invocation::{Invocation, with_progress, with_progress_lines},
     job_commands::create_job,
     restore_all,
     text::{bytes, or_dash, table, time},
@@ -387,7 +387,11 @@ async fn restore(
         options.path.clone_from(path);
         options.skips_unchanged = arguments.skip_unchanged;
         let work = backup::restore(call.cluster().await?, repository, backup, &options, &meter);
-        (options.target.as_ref().unwrap_or(&backup.source).to_string(), with_progress(&meter, work).await?)
+        let remarks = match arguments.report_progress {
+            true => with_progress_lines(call.console, &meter, work).await?,
+            false => with_progress(&meter, work).await?,
+        };
+        (options.target.as_ref().unwrap_or(&backup.source).to_string(), remarks)
     };
     let text = || {
         let (id, time) = (backup.id.short(), time(backup.manifest.time.milliseconds()));

@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use backup::{Backup, Catalog};
 use backup_repository::{Node, NodeKind, Repository};
-use client::Result;
+use client::{Error, Result};
 use serde_json::json;
 
 use crate::{
@@ -31,6 +31,9 @@ pub(crate) async fn get(
     path: &str,
     file: &Path,
 ) -> Result<()> {
+    if file == Path::new("-") {
+        return Err(Error::invalid("invalid file `-`: expected the name of a new file, not standard output"));
+    }
     let backup = select(call, place, repository, text).await?;
     let size = Box::pin(backup::restore_local_file(repository, &backup, path, file)).await?;
     let (id, time) = (backup.id.short(), time(backup.manifest.time.milliseconds()));

@@ -91,3 +91,18 @@ pub(crate) async fn with_progress<T>(meter: &Meter, work: impl Future<Output = T
         bar.reach(progress.done);
     }
 }
+
+/// Prints the meter's progress as lines of JSON on standard error while `work` runs, and once more at its end.
+pub(crate) async fn with_progress_lines<T>(console: Console, meter: &Meter, work: impl Future<Output = T>) -> T {
+    let (mut work, mut ticks) = (Box::pin(work), interval(Duration::from_secs(1)));
+    loop {
+        let outcome = tokio::select! {
+            outcome = &mut work => Some(outcome),
+            _ = ticks.tick() => None,
+        };
+        console.remark(&serde_json::json!({ "progress": meter.progress() }).to_string());
+        if let Some(outcome) = outcome {
+            return outcome;
+        }
+    }
+}

@@ -2,6 +2,7 @@
 import type { JSX } from "preact";
 import { path, post, useQuery } from "../api";
 import { Action } from "../change";
+import { bytes } from "../format.js";
 import { Card } from "../parts.jsx";
 import { Loaded, Table, Trouble, bytesColumn, date, dateColumn } from "../table";
 
@@ -27,6 +28,8 @@ interface Restore {
   to: string;
   started_ms: number;
   state: "running" | "done" | "failed";
+  /** In bytes. The total is zero while it is unknown. */
+  progress: { done: number; total: number };
   output: string[];
 }
 
@@ -67,6 +70,16 @@ function RestoreButton({ place: { remote, id, source }, part = "" }: { place: Pl
   );
 }
 
+function Restored({ restore: { state, progress: { done, total } } }: { restore: Restore }): JSX.Element {
+  if (state !== "running") return <span data-restored>{bytes(done)}</span>;
+  return (
+    <span data-restored>
+      {bytes(done)}{total > 0 && ` of ${bytes(total)}`}
+      {total > 0 ? <progress key="share" value={done / total} aria-label="Progress" /> : <progress key="busy" aria-label="Progress" />}
+    </span>
+  );
+}
+
 export function Restores(): JSX.Element | null {
   const query = useQuery<Restore[]>("/backup/restores", {}, 2000);
   if (!query.data?.length) return null;
@@ -76,6 +89,7 @@ export function Restores(): JSX.Element | null {
       <Table rows={[...query.data].reverse()} pageRows={5} columns={[
         ["Target", ({ to, path: part }) => <>{to} {part}</>, "text"],
         ["State", ({ state }) => <span class={`badge small ${MOODS[state]}`} data-state={state}>{state}</span>],
+        ["Restored", (restore) => <Restored restore={restore} />],
         ["Backup", ({ backup }) => backup.slice(0, 8)],
         dateColumn("Started", (restore: Restore) => restore.started_ms),
         ["Remarks", ({ output }) => output.join("\n"), "text"],

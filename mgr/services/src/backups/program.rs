@@ -13,11 +13,12 @@ use std::{
 };
 
 use client::{Cluster, Config, Error, ErrorKind, Record, Result, records::OTHER_DASHBOARD};
+use jobs::Progress;
 use nix::sys::memfd::{MFdFlags, memfd_create};
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
-    io::AsyncReadExt,
+    io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader},
     process::{ChildStdout, Command},
     sync::Semaphore,
     time::timeout,
@@ -46,6 +47,8 @@ pub(super) struct Invocation {
     operands: Vec<String>,
     pub environment: Vec<(&'static str, String)>,
     pub passphrase: Option<String>,
+    /// Receives each report of a command with `--report-progress`.
+    pub on_progress: fn(Progress),
 }
 
 /// What a command has printed.
@@ -61,6 +64,7 @@ pub(super) struct Printed<T = Value> {
 enum Remark {
     Error { kind: ErrorKind, message: String },
     Warning(String),
+    Progress(Progress),
 }
 
 fn cannot_run(error: io::Error) -> Error {
@@ -86,7 +90,13 @@ pub(super) async fn read_json(mut output: ChildStdout) -> Result<Value> {
 impl Invocation {
     pub fn new(words: [&str; 2], operands: &[&str]) -> Self {
         let operands = operands.iter().map(|&operand| operand.to_owned()).collect();
-        Self { options: words.map(str::to_owned).into(), operands, environment: Vec::new(), passphrase: None }
+        Self {
+            options: words.map(str::to_owned).into(),
+            operands,
+            environment: Vec::new(),
+            passphrase: None,
+            on_progress: drop,
+        }
     }
 
     pub fn option(mut self, name: &str, value: Option<&str>) -> Self {
@@ -154,17 +164,18 @@ impl Invocation {
             secret: None,
             folder: "".into(),
         };
+        let on_progress = self.on_progress;
         let mut child = self.spawn(&config, &keyring).map_err(cannot_run)?;
         let reading = read(child.stdout.take().expect("standard output is a pipe"));
+        let remarks = read_remarks(child.stderr.take().expect("standard error is a pipe"), on_progress);
         Ok(async move {
-            let (result, output) = tokio::join!(reading, child.wait_with_output());
-            let output = output.map_err(cannot_run)?;
-            let (remarks, mut failure) = parse_remarks(&String::from_utf8_lossy(&output.stderr));
-            if !output.status.success() && failure.is_none() {
+            let (result, remarks, status) = tokio::join!(reading, remarks, child.wait());
+            let (status, (remarks, mut failure)) = (status.map_err(cannot_run)?, remarks.map_err(cannot_run)?);
+            if !status.success() && failure.is_none() {
                 // The parser of the command line exits with 2.
-                let kind = if output.status.code() == Some(2) { ErrorKind::Invalid } else { ErrorKind::Internal };
+                let kind = if status.code() == Some(2) { ErrorKind::Invalid } else { ErrorKind::Internal };
                 let cause = remarks.iter().find_map(|line| line.strip_prefix("error: ")).map(str::to_owned);
-                let ended = || format!("the backup command ended with {}: {}", output.status, remarks.join("; "));
+                let ended = || format!("the backup command ended with {status}: {}", remarks.join("; "));
                 failure = Some(Error { kind, message: cause.unwrap_or_else(ended) });
             }
             Ok(Ended { result, remarks, failure })
@@ -186,16 +197,22 @@ impl Invocation {
     }
 }
 
-fn parse_remarks(text: &str) -> (Vec<String>, Option<Error>) {
-    let (mut remarks, mut failure) = (Vec::new(), None);
-    for line in text.lines().filter(|line| !line.is_empty()) {
-        match serde_json::from_str(line) {
+/// Returns the remarks and the error of a command's standard error.
+async fn read_remarks(
+    errors: impl AsyncRead + Unpin,
+    on_progress: fn(Progress),
+) -> io::Result<(Vec<String>, Option<Error>)> {
+    let (mut lines, mut remarks, mut failure) = (BufReader::new(errors).split(b'\n'), Vec::new(), None);
+    while let Some(line) = lines.next_segment().await? {
+        match serde_json::from_slice(&line) {
             Ok(Remark::Error { kind, message }) => failure = Some(Error { kind, message }),
             Ok(Remark::Warning(warning)) => remarks.push(format!("warning: {warning}")),
-            Err(_) => remarks.push(line.to_owned()),
+            Ok(Remark::Progress(progress)) => on_progress(progress),
+            Err(_) if line.is_empty() => {}
+            Err(_) => remarks.push(String::from_utf8_lossy(&line).into_owned()),
         }
     }
-    (remarks, failure)
+    Ok((remarks, failure))
 }
 
 /// A command that has ended.
@@ -212,11 +229,11 @@ impl<T> Ended<T> {
 }
 
 #[cfg(test)]
-#[test]
-fn standard_error_has_an_error_and_remarks() {
-    let text = "{\"warning\":\"same disk\"}\nnote: locked\n\
+#[tokio::test]
+async fn standard_error_has_an_error_and_remarks() {
+    let text = "{\"warning\":\"same disk\"}\nnote: locked\n{\"progress\":{\"done\":1,\"total\":2}}\n\
                 {\"error\":{\"kind\":\"not_found\",\"message\":\"no remote\",\"code\":\"x\"}}\n";
-    let (remarks, failure) = parse_remarks(text);
+    let (remarks, failure) = read_remarks(text.as_bytes(), |progress| assert_eq!(progress.total, 2)).await.unwrap();
     assert_eq!(remarks, ["warning: same disk", "note: locked"]);
     assert_eq!(failure.map(|error| (error.kind, error.message)), Some((ErrorKind::NotFound, "no remote".to_owned())));
 }

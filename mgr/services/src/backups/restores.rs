@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use backup::Source;
 use client::{Error, Result};
+use jobs::Progress;
 use mgr::api::{Call, Reply};
 use serde::Serialize;
 use serde_json::json;
@@ -38,6 +39,7 @@ struct Restore {
     to: Source,
     started_ms: u64,
     state: State,
+    progress: Progress,
     /// The cause of a failure, or the command's remarks.
     output: Vec<String>,
 }
@@ -71,12 +73,19 @@ pub(super) async fn begin(call: Call) -> Result<Reply> {
     check_target(&call, &to).await?;
     let (remote, backup, path) = (remote_of(&call)?, call.text("backup"), call.given("path"));
     let invocation = Invocation::new(["backup", "restore"], &[remote, backup]);
+    let mut invocation = invocation.flag("report-progress", true);
+    invocation.on_progress = |progress| {
+        if let Some(restore) = restores().last_mut() {
+            restore.progress = progress;
+        }
+    };
     let invocation = invocation.option("to", Some(&to.to_string())).option("path", path).flag("force", force);
     let started_ms = call.cluster.time().await?.now_ms();
     let running = invocation.start(&call.cluster, read_json).await?;
     let message = format!("the restore to {to} has begun");
     let (remote, backup, path) = (remote.to_owned(), backup.to_owned(), path.map(str::to_owned));
-    let restore = Restore { remote, backup, path, to, started_ms, state: State::Running, output: Vec::new() };
+    let (state, progress) = (State::Running, Progress::default());
+    let restore = Restore { remote, backup, path, to, started_ms, state, progress, output: Vec::new() };
     let reply = Reply::Json(message, json!(restore));
     let mut all = restores();
     if all.len() == LISTED_MAX {
