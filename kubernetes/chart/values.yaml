@@ -30,6 +30,8 @@ csi:
   secretName: ika-csi
   # By default SECRET_NAME-controller, which the operator creates too, or `secretName` without the operator.
   controllerSecretName: ""
+  # By default `image` at the installation. An upgrade keeps the mounter's image until you name another here.
+  mounterImage: ""
   controllerReplicas: 2
   controllerNodeSelector: {}
   controllerTolerations: []

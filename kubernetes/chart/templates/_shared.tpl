@@ -14,6 +14,16 @@ app.kubernetes.io/instance: {{ (first .).Release.Name | quote }}
 app.kubernetes.io/component: {{ last . }}
 {{- end }}
 
+{{/*
+The mounter keeps its image until `csi.mounterImage` names another. Only an administrator replaces its pods, and Helm's
+`--wait` would wait for that.
+*/}}
+{{- define "ika.mounterImage" -}}
+{{- $installed := lookup "apps/v1" "DaemonSet" .Release.Namespace (print .Release.Name "-csi-mounter") }}
+{{- $former := dig "spec" "template" "spec" "containers" (list dict) $installed | first }}
+{{- .Values.csi.mounterImage | default $former.image | default .Values.image }}
+{{- end }}
+
 {{/* The security context of a container that needs no privileges. */}}
 {{- define "ika.unprivileged" -}}
 allowPrivilegeEscalation: false

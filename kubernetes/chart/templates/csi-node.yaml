@@ -33,7 +33,7 @@ spec:
       securityContext: { runAsUser: 0, runAsGroup: 0 }
       containers:
         - name: driver
-          image: {{ $.Values.image | quote }}
+          image: {{ $isMounter | ternary (include "ika.mounterImage" $) $.Values.image | quote }}
           {{- if $isMounter }}
           command: [ika, csi, mounter, --config, /etc/ika/ika.toml, --config-may-be-missing]
           resources: {{ ($.Values.csi.resources).mounter | default dict | toJson }}
