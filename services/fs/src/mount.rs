@@ -15,7 +15,8 @@ use std::{
 
 use client::Cluster;
 use mds_state::{
-    Credentials, Errno, FileKind, INO_BITS, Inode, NAME_BYTES_MAX, ROOT, Timestamp,
+    Credentials, Errno, FileKind, INO_BITS, Inode, NAME_BYTES_MAX, ROOT, SNAPSHOT_DIRECTORY_NAME, Timestamp,
+    check_name,
     protocol::{Identity, Operation, Outcome, SnapshotInfo},
 };
 use types::Error;
@@ -64,6 +65,8 @@ pub struct MountOptions {
     pub defers_metadata: bool,
     /// The memory for the cached metadata and data of each volume: 1 to 768 MiB, and 128 MiB by default.
     pub cache_bytes: Option<u64>,
+    /// A second name for each directory's `.snap`. It hides the entries that have this name.
+    pub snapshot_directory: Option<String>,
 }
 
 /// What the volumes of a mount know about the program that uses them.
@@ -128,6 +131,7 @@ impl fmt::Debug for FileSystem {
 pub(crate) struct Mount {
     pub backend: Arc<dyn Backend>,
     is_read_only: bool,
+    snapshot_directory: Option<String>,
     pub front_end: Arc<FrontEnd>,
     tables: Mutex<Tables>,
 }
@@ -149,6 +153,11 @@ pub(crate) struct OpenFile {
 }
 
 impl Mount {
+    /// Whether a name in a live directory stands for its snapshot directory.
+    pub fn names_snapshots(&self, name: &[u8]) -> bool {
+        name == SNAPSHOT_DIRECTORY_NAME || self.snapshot_directory.as_ref().is_some_and(|own| own.as_bytes() == name)
+    }
+
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -191,7 +200,12 @@ impl FileSystem {
         subvolume: Option<u64>,
         options: MountOptions,
     ) -> client::Result<Self> {
-        let MountOptions { session_name: name, predecessor, defers_metadata, cache_bytes, .. } = options;
+        let MountOptions { session_name: name, predecessor, defers_metadata, cache_bytes, snapshot_directory, .. } =
+            options;
+        let is_invalid = |name: &&str| check_name(name.as_bytes()).is_err() || matches!(*name, "." | "..");
+        if let Some(invalid) = snapshot_directory.as_deref().filter(is_invalid) {
+            return Err(Error::invalid(format!("invalid snapshot directory `{invalid}`: expected a file name")));
+        }
         if let Some(bytes) = cache_bytes.filter(|bytes| !CACHE_BYTES_RANGE.contains(bytes)) {
             return Err(Error::invalid(format!("invalid cache size `{bytes}`: expected 1 MiB to 768 MiB")));
         }
@@ -211,7 +225,7 @@ impl FileSystem {
         };
         let front_end = FrontEnd { admission: options.admission, ..front_end };
         let (front_end, tables) = (Arc::new(front_end), Mutex::default());
-        let mount = Arc::new(Mount { backend, is_read_only: options.read_only, front_end, tables });
+        let mount = Arc::new(Mount { backend, is_read_only: options.read_only, snapshot_directory, front_end, tables });
         let whole = Self { mount, root: subvolume.map_or(Ok(TOP), subvolume_root)? };
         whole.volume(whole.root)?.await_session().await?;
         let errno =

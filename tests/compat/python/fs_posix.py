@@ -121,6 +121,13 @@ class Case(unittest.TestCase):
 
 
 class OneMount(Case):
+    def test_no_file_handle_is_given_out_that_could_become_stale(self):
+        handle, mount_id = ctypes.create_string_buffer(struct.pack("I", 128), 136), ctypes.c_int()
+        result = LIBC.name_to_handle_at(-100, bytes(self.a), handle, ctypes.byref(mount_id), 0)
+        # Earlier kernels do not let a mount refuse.
+        can_refuse = [int(part) for part in os.uname().release.split("-")[0].split(".")[:2]] >= [6, 9]
+        self.assertEqual(ctypes.get_errno() if result else 0, errno.EOPNOTSUPP if can_refuse else 0)
+
     def test_links_and_open_after_unlink(self):
         file, link = self.a / "file", self.a / "link"
         fd = self.open(file)
@@ -579,6 +586,25 @@ class TwoMounts(Case):
             os.ftruncate(files[0], 2 * mmap.PAGESIZE)
             together((one.flush,), (two.flush,))
             self.assertEqual((one[:3], two[:3], os.listxattr(files[1])), (b"abc", b"abc", []))
+
+    def test_chattr_stops_earlier_descriptors_and_mapped_pages_and_keeps_what_they_wrote(self):
+        for name, side in ("own", self.a), ("other", self.b):
+            (self.a / name).write_bytes(bytes(mmap.PAGESIZE))
+            fd = self.open(side / name)
+            with mmap.mmap(fd, 0) as view:
+                os.pwrite(fd, b"a", 0)
+                view[1:2] = b"b"
+                subprocess.run(["chattr", "+i", self.a / name], check=True)
+                view.flush()
+                self.fails(errno.EPERM, os.pwrite, fd, b"x", 0)
+                self.fails(errno.EPERM, os.pwrite, fd, b"x", mmap.PAGESIZE)
+                view[2:3] = b"x"
+                self.fails(errno.EPERM, view.flush)
+                self.assertTrue(eventually(lambda view=view: view[:3] == b"ab\0"))
+            for reader in self.a, self.b:
+                self.assertEqual((reader / name).read_bytes(), b"ab".ljust(mmap.PAGESIZE, b"\0"))
+            self.fails(errno.EPERM, os.fsync, fd)
+            subprocess.run(["chattr", "-i", self.a / name], check=True)
 
     def test_an_unchanged_file_stays_in_the_page_cache(self):
         (self.a / "file").write_bytes(b"data")

@@ -116,6 +116,10 @@ impl FileSystem {
         if is_set && !self.writable(id)?.attachment().await?.has_release_7() {
             return Err(Errno::EOPNOTSUPP);
         }
+        if is_set && flag == Flag::Immutable {
+            // The flag would refuse the pages that are dirty now. The MDS recalls those of the other clients.
+            self.writable(id)?.buffer_stores(id.number()).await;
+        }
         match self.change_xattr(id, flag.xattr(), is_set.then_some(&[][..]), 0, caller).await {
             // Another client has cleared it meanwhile.
             Err(Errno::ENODATA) => Ok(()),

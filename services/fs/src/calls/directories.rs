@@ -1,8 +1,8 @@
 //! Looking up names, walking paths and listing directories.
 
 use mds_state::{
-    Credentials, EXECUTE, Errno, FileKind, Inode, READ, ROOT, SNAPSHOT_DIRECTORY_NAME, SUBVOLUMES_NAME, check_name,
-    format::POSITION_MIN, protocol::Outcome,
+    Credentials, EXECUTE, Errno, FileKind, Inode, READ, ROOT, SUBVOLUMES_NAME, check_name, format::POSITION_MIN,
+    protocol::Outcome,
 };
 
 use crate::{
@@ -48,7 +48,7 @@ impl FileSystem {
             b".." => self.parent_of(parent, &directory),
             _ if parent == SUBVOLUMES => self.find_subvolume(name).await?,
             SUBVOLUMES_NAME if parent == TOP => SUBVOLUMES,
-            SNAPSHOT_DIRECTORY_NAME if parent.snapshot == InodeId::LIVE => {
+            _ if parent.snapshot == InodeId::LIVE && self.mount.names_snapshots(name) => {
                 InodeId { snapshot: InodeId::SNAPSHOT_DIRECTORY, ..parent }
             }
             _ if parent.snapshot == InodeId::SNAPSHOT_DIRECTORY => {

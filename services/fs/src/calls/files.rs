@@ -14,7 +14,6 @@ use mds_state::{
     protocol::{IO_BYTES_MAX, NewInode, Operation, SetAttr},
 };
 
-use super::names::name_in;
 use crate::{
     Attr, FileSystem, Handle, InodeId, Result,
     buffer::length,
@@ -141,7 +140,7 @@ impl FileSystem {
     ) -> Result<(Attr, Handle)> {
         let inode = NewInode { kind: FileKind::File, mode, umask, rdev: 0, target: Vec::new() };
         let write = flags & ACCESS_MODE != READ_ONLY;
-        let operation = Operation::Create { name: name_in(parent, name)?, inode, open: true, write };
+        let operation = Operation::Create { name: self.name_in(parent, name)?, inode, open: true, write };
         // An attempt is repeated only after another client has removed the name.
         loop {
             let created = match self.writable(parent) {
@@ -262,7 +261,7 @@ impl FileSystem {
             self.check_overwrite(&file).await?;
         }
         self.clear_set_id(&file).await?;
-        file.volume.write(ino, handle, offset, data).await?;
+        file.volume.write(ino, handle, offset, data, &file.caller).await?;
         if file.flags & SYNCHRONOUS != 0 {
             file.volume.sync(ino, Some(handle)).await?;
         }

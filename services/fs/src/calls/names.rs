@@ -1,21 +1,23 @@
 //! Creating, linking, removing and renaming. The MDS checks the permissions, atomically with the change.
 
 use mds_state::{
-    Credentials, Errno, FileKind, ROOT, check_name,
+    Credentials, Errno, FileKind, ROOT, SNAPSHOT_DIRECTORY_NAME, check_name,
     protocol::{Name, NewInode, Operation, TARGET_BYTES_MAX},
 };
 
 use crate::{Attr, FileSystem, InodeId, Result};
-
-pub(super) fn name_in(parent: InodeId, name: &[u8]) -> Result<Name> {
-    check_name(name).map(|()| Name { directory: parent.number(), name: name.to_vec() })
-}
 
 fn check_same_volume(one: InodeId, other: InodeId) -> Result<()> {
     if (one.prefix(), one.snapshot) == (other.prefix(), other.snapshot) { Ok(()) } else { Err(Errno::EXDEV) }
 }
 
 impl FileSystem {
+    /// The MDS knows the snapshot directory only as `.snap`, and refuses to create, move or remove that name.
+    pub(super) fn name_in(&self, parent: InodeId, name: &[u8]) -> Result<Name> {
+        let name = if self.mount.names_snapshots(name) { SNAPSHOT_DIRECTORY_NAME } else { name };
+        check_name(name).map(|()| Name { directory: parent.number(), name: name.to_vec() })
+    }
+
     /// Sends a change to the volume of `id`, and returns the attributes of the inode that the reply names.
     pub(super) async fn change(&self, id: InodeId, caller: &Credentials, operation: Operation) -> Result<Attr> {
         let volume = self.writable(id)?;
@@ -33,7 +35,7 @@ impl FileSystem {
     }
 
     async fn make(&self, parent: InodeId, name: &[u8], inode: NewInode, caller: &Credentials) -> Result<Attr> {
-        let operation = Operation::Create { name: name_in(parent, name)?, inode, open: false, write: false };
+        let operation = Operation::Create { name: self.name_in(parent, name)?, inode, open: false, write: false };
         self.change(parent, caller, operation).await
     }
 
@@ -85,7 +87,7 @@ impl FileSystem {
     /// Gives a file another name in the same volume.
     pub async fn link(&self, id: InodeId, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<Attr> {
         check_same_volume(id, parent)?;
-        let (ino, name, volume) = (id.number(), name_in(parent, name)?, self.writable(parent)?);
+        let (ino, name, volume) = (id.number(), self.name_in(parent, name)?, self.writable(parent)?);
         let operation =
             if volume.is_unnamed(ino) { Operation::LinkUnnamed { ino, name } } else { Operation::Link { ino, name } };
         self.change(parent, caller, operation).await.inspect(|_| volume.set_unnamed(ino, false))
@@ -100,7 +102,7 @@ impl FileSystem {
 
     /// Removes a name of a file. The file lives on while any client has it open.
     pub async fn unlink(&self, parent: InodeId, name: &[u8], caller: &Credentials) -> Result<()> {
-        let operation = Operation::Remove { name: name_in(parent, name)?, is_directory: false };
+        let operation = Operation::Remove { name: self.name_in(parent, name)?, is_directory: false };
         self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 
@@ -109,7 +111,7 @@ impl FileSystem {
         if parent.snapshot == InodeId::SNAPSHOT_DIRECTORY {
             return self.change_snapshots(parent, name, caller, Operation::RemoveSnapshot).await.map(drop);
         }
-        let operation = Operation::Remove { name: name_in(parent, name)?, is_directory: true };
+        let operation = Operation::Remove { name: self.name_in(parent, name)?, is_directory: true };
         self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 
@@ -125,7 +127,8 @@ impl FileSystem {
     ) -> Result<()> {
         check_same_volume(parent, new_parent)?;
         self.writable(new_parent)?;
-        let operation = Operation::Rename { from: name_in(parent, name)?, to: name_in(new_parent, new_name)?, flags };
+        let operation =
+            Operation::Rename { from: self.name_in(parent, name)?, to: self.name_in(new_parent, new_name)?, flags };
         self.writable(parent)?.change(caller, operation).await.map(drop)
     }
 

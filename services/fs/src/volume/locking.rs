@@ -139,7 +139,7 @@ impl Volume {
     /// Whether a closed file keeps its delegation. At the limit, starts to return those of all closed files together.
     fn keep_delegation(self: &Arc<Self>, ino: Ino) -> bool {
         let state = self.lock();
-        if !state.locks.was_write_locked(ino) || state.files_with_dirty_pages(ino).next().is_none() {
+        if !state.locks.was_write_locked(ino) || state.files_with_dirty_pages(|file| file != ino).next().is_none() {
             return false;
         }
         let mut closed = state.locks.files();

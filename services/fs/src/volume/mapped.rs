@@ -8,7 +8,7 @@ use std::{ops::Range, sync::Arc};
 
 use futures::FutureExt;
 use mds_state::{
-    Errno, Ino, Inode,
+    Credentials, Errno, Ino, Inode,
     protocol::{Level, WriteIntent},
 };
 
@@ -39,9 +39,9 @@ impl State {
         self.mirrors.iter().filter(|(_, mirror)| mirror.has_stores()).map(|(ino, _)| ino)
     }
 
-    /// The files other than `except` of which the kernel may have dirty pages.
-    pub(super) fn files_with_dirty_pages(&self, except: Ino) -> impl Iterator<Item = Ino> {
-        self.mappable.iter().copied().filter(move |&ino| ino != except && self.kernel(ino, Mirror::may_have_pages))
+    /// The selected files of which the kernel may have dirty pages.
+    pub(super) fn files_with_dirty_pages(&self, is_selected: impl Fn(Ino) -> bool) -> impl Iterator<Item = Ino> {
+        self.mappable.iter().copied().filter(move |&ino| is_selected(ino) && self.kernel(ino, Mirror::may_have_pages))
     }
 
     fn has_collected(&self, ino: Ino, range: &Range<u64>) -> bool {
@@ -76,7 +76,7 @@ impl Volume {
             // Under a range grant, the file may be longer than this client knows.
             inside if inside.len() < length(intent.length) && state.leases[ino].has_range_grant() => Ok(None),
             [] => Ok(Some(offset..offset)),
-            inside => self.try_buffer(state, (ino, &inode), intent, inside),
+            inside => self.try_buffer(state, (ino, &inode), intent, inside, &Credentials::root()),
         };
         let write = async {
             self.await_buffer_space().await;
@@ -118,7 +118,15 @@ impl Volume {
                 written = write => written,
             }
         };
-        written.inspect_err(|&errno| self.lock().fail_writes(ino, errno)).map(|()| self.note_unsent(ino))
+        if let Err(errno) = written {
+            let mut state = self.lock();
+            state.fail_writes(ino, errno);
+            if errno == Errno::EPERM {
+                // The kernel keeps the refused pages of an immutable file, and would show them to readers.
+                self.give_up(&mut state, ino, Level::Pin);
+            }
+        }
+        written.map(|()| self.note_unsent(ino))
     }
 
     /// Buffers pages that the invalidation of their lease has missed, unless another client has written the file since.
@@ -132,7 +140,7 @@ impl Volume {
             if inside.is_empty() {
                 return Ok(Some(offset..offset));
             }
-            let written = self.try_buffer(state, (ino, &inode), intent, inside)?;
+            let written = self.try_buffer(state, (ino, &inode), intent, inside, &Credentials::root())?;
             let mtime = state.cached(ino).map(|inode| inode.mtime);
             state.mirrors.get_or_add(ino).set_returned_mtime(mtime);
             Ok(written)
@@ -206,7 +214,7 @@ impl Volume {
             if !current.is_empty() {
                 let inode = state.cached(ino).unwrap_or_else(|| inode.clone());
                 let intent = intent_of(&(run.start..run.start + current.len() as u64));
-                self.try_buffer(state, (ino, &inode), intent, &current)?.ok_or(Errno::EIO)?;
+                self.try_buffer(state, (ino, &inode), intent, &current, &Credentials::root())?.ok_or(Errno::EIO)?;
             }
             Ok(())
         })
@@ -216,10 +224,20 @@ impl Volume {
     /// Writes the dirty pages of all files but `locked` back, which also makes the other clients drop their copies. The
     /// MDS recalls the locked file itself (decision 0530).
     pub(super) async fn pass_on_stores(self: &Arc<Self>, locked: Ino) {
+        self.take_dirty_pages(|ino| ino != locked).await;
+    }
+
+    /// Buffers what programs have stored into the mapped pages of one file.
+    pub async fn buffer_stores(self: &Arc<Self>, ino: Ino) {
+        self.take_dirty_pages(|file| file == ino).await;
+        self.await_stores(ino).await;
+    }
+
+    async fn take_dirty_pages(self: &Arc<Self>, is_selected: impl Fn(Ino) -> bool) {
         let mut awaited = Vec::new();
         {
             let mut state = self.lock();
-            for ino in state.files_with_dirty_pages(locked).collect::<Vec<_>>() {
+            for ino in state.files_with_dirty_pages(is_selected).collect::<Vec<_>>() {
                 awaited.push((ino, state.mirrors.get_or_add(ino).invalidations()));
                 self.give_up(&mut state, ino, Level::Pin);
             }

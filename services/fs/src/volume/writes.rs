@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, mem, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, future::join_all, stream};
 use mds_state::{
-    Errno, FILE_BYTES_MAX, Ino, Inode, OBJECT_BYTES,
+    Credentials, Errno, FILE_BYTES_MAX, Flag, Ino, Inode, OBJECT_BYTES,
     deferred::FIRST_GRANT,
     format::object_extents,
     protocol::{Context, Level, Operation, WriteIntent, Written},
@@ -92,14 +92,17 @@ impl Volume {
         .await;
     }
 
-    /// Buffers `data` if the write grant covers the intent, which may be longer than the data.
+    /// Buffers `data` if the write grant covers the intent, which may be longer than the data. Every write passes here
+    /// with a leased inode, so this is where the flag `Immutable` stops the handles that were open before it.
     pub(super) fn try_buffer(
         self: &Arc<Self>,
         state: &mut State,
         (ino, inode): (Ino, &Inode),
         intent: WriteIntent,
         data: &[u8],
+        caller: &Credentials,
     ) -> Result<Option<Range<u64>>> {
+        inode.check_flags(&[Flag::Immutable], caller)?;
         let node = state.leases.get_mut(ino).ok_or(Errno::EBADF)?;
         let start = intent.offset.unwrap_or(inode.size);
         let reserved = start.checked_add(intent.length).filter(|&end| end <= FILE_BYTES_MAX).ok_or(Errno::EFBIG)?;
@@ -126,12 +129,19 @@ impl Volume {
     }
 
     /// Buffers a write, at the end of the file if there is no offset.
-    pub async fn write(self: &Arc<Self>, ino: Ino, handle: Handle, offset: Option<u64>, data: &[u8]) -> Result<()> {
+    pub async fn write(
+        self: &Arc<Self>,
+        ino: Ino,
+        handle: Handle,
+        offset: Option<u64>,
+        data: &[u8],
+        caller: &Credentials,
+    ) -> Result<()> {
         self.await_buffer_space().await;
         let intent = WriteIntent { offset, length: data.len() as u64 };
         let attempt = |state: &mut State, inode: Inode| {
             state.check_write(ino, handle)?;
-            self.try_buffer(state, (ino, &inode), intent, data)
+            self.try_buffer(state, (ino, &inode), intent, data, caller)
         };
         self.with_lease(ino, Some(handle), Need::of_write(intent), attempt).await.map(drop)
     }
@@ -169,7 +179,7 @@ impl Volume {
             WriteIntent { offset: (!appends).then_some(offset), length: if is_first_part { most } else { length } };
         let attempt = |state: &mut State, inode: Inode| {
             state.check_write(ino, handle)?;
-            let written = self.try_buffer(state, (ino, &inode), intent, data)?;
+            let written = self.try_buffer(state, (ino, &inode), intent, data, &Credentials::root())?;
             self.end_split_append(state, ino);
             let Some(written) = written else { return Ok(None) };
             if is_first_part {

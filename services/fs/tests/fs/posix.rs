@@ -1,6 +1,8 @@
 //! The rules that the library and the MDS enforce for callers whose permissions no kernel has checked.
 
-use filesystem::{COPIER, Credentials, Errno, FileKind, Flag, Lock, LockKind, SetAttr, SetTime, Timestamp};
+use filesystem::{
+    COPIER, Credentials, Errno, FileKind, FileSystem, Flag, Lock, LockKind, MountOptions, SetAttr, SetTime, Timestamp,
+};
 
 use crate::harness::{EXCLUSIVE, Harness, READ_ONLY, READ_WRITE, ROOT, create, get, list, mkdir, put, rename, stat};
 
@@ -200,6 +202,54 @@ async fn flags_bind_the_superuser_on_every_mount_but_not_a_copier() {
     assert_eq!(get(&fs, "/d/f").await.unwrap(), b"text!");
     other.unlink(directory, b"f", ROOT).await.unwrap();
     harness.assert_consistent().await;
+}
+
+#[tokio::test]
+async fn the_immutable_flag_stops_the_handles_that_were_open_before() {
+    let harness = Harness::start().await;
+    let (fs, other) = (harness.mount().await, harness.mount().await);
+    put(&fs, "/f", "").await.unwrap();
+    let file = stat(&fs, "/f").await.unwrap().id;
+    for (writer, text) in [(&fs, b"same"), (&other, b"else")] {
+        let handle = writer.open(file, READ_WRITE, ROOT).await.unwrap();
+        writer.write(handle, 0, text).await.unwrap();
+        fs.set_flag(file, Flag::Immutable, true, ROOT).await.unwrap();
+        assert_eq!(writer.write(handle, 0, b"x").await, Err(Errno::EPERM));
+        assert_eq!(writer.append(handle, b"x").await, Err(Errno::EPERM));
+        writer.fsync(handle).await.unwrap();
+        assert_eq!(get(&fs, "/f").await.unwrap(), text);
+
+        let copying = writer.open(file, READ_WRITE, &COPIER).await.unwrap();
+        writer.write(copying, 0, b"copy").await.unwrap();
+        writer.close(copying).await.unwrap();
+        fs.set_flag(file, Flag::Immutable, false, ROOT).await.unwrap();
+        writer.write(handle, 0, b"h").await.unwrap();
+        writer.close(handle).await.unwrap();
+        assert_eq!(get(&fs, "/f").await.unwrap(), b"hopy");
+    }
+}
+
+#[tokio::test]
+async fn a_second_name_of_the_snapshot_directory_acts_like_the_first() {
+    let harness = Harness::start().await;
+    let mount = async |name: &str| {
+        let mut options = MountOptions::default();
+        options.snapshot_directory = Some(name.to_owned());
+        FileSystem::mount(&harness.admin, "home", options).await
+    };
+    for invalid in ["", "..", "a/b"] {
+        assert!(mount(invalid).await.unwrap_err().message.contains("invalid snapshot directory"), "{invalid}");
+    }
+    let fs = mount("past").await.unwrap();
+    put(&fs, "/f", "old").await.unwrap();
+    mkdir(&fs, "/past/past").await.unwrap();
+    put(&fs, "/f", "new").await.unwrap();
+    for path in ["/past/past/f", "/.snap/past/f"] {
+        assert_eq!(get(&fs, path).await.unwrap(), b"old");
+    }
+    assert_eq!(mkdir(&fs, "/past").await, Err(Errno::EEXIST));
+    assert!(rename(&fs, "/f", "/past", 0).await.is_err());
+    assert_eq!(stat(&harness.mount().await, "/past").await.map(drop), Err(Errno::ENOENT));
 }
 
 #[tokio::test]
