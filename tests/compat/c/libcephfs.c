@@ -62,6 +62,22 @@ static void lifetimes(void) {
     OK(ceph_closedir(NULL, stream));
 }
 
+static void options(void) {
+    struct ceph_mount_info *mount;
+    struct ceph_statx attributes;
+    OK(ceph_create(&mount, NULL));
+    OK(ceph_conf_read_file(mount, NULL));
+    OK(ceph_conf_set(mount, "client_snapdir", ".snapshots"));
+    OK(ceph_conf_set(mount, "client_mount_uid", "seven"));
+    EXPECT(-EINVAL, ceph_mount(mount, NULL));
+    OK(ceph_conf_set(mount, "client_mount_uid", "7"));
+    OK(ceph_conf_set(mount, "client_mount_gid", "7"));
+    OK(ceph_mount(mount, NULL));
+    OK(ceph_statx(mount, ".snapshots", &attributes, 0, 0));
+    EXPECT(-EACCES, ceph_mkdir(mount, "denied", 0755));
+    ceph_shutdown(mount);
+}
+
 int main(void) {
     struct ceph_mount_info *mount = mount_home();
     mode_t mask = 027;
@@ -169,6 +185,7 @@ int main(void) {
     ceph_userperm_destroy(member);
     free(buffer);
     lifetimes();
+    options();
     puts("ok");
     return 0;
 }

@@ -127,6 +127,30 @@ static void blocking_io(void) {
     EXPECT(OBJECT, total);
 }
 
+static int count_data(uint64_t offset, size_t length, int exists, void *total) {
+    (void)offset;
+    *(size_t *)total += exists ? length : 0;
+    return 0;
+}
+
+/* Programs turn the option off in order to allocate an image with a pattern of zeros. */
+static void zero_patterns(void) {
+    int order = 16;
+    OK(rbd_create(io, "thick", OBJECT, &order));
+    EXPECT(-EEXIST, rbd_rename(io, "thick", "thick"));
+    for (int allocates = 0; allocates <= 1; allocates++) {
+        rbd_image_t thick;
+        size_t total = 0;
+        OK(rbd_open(io, "thick", &thick, NULL));
+        EXPECT(OBJECT, rbd_writesame(thick, 0, OBJECT, "", 1, 0));
+        OK(rbd_diff_iterate2(thick, NULL, 0, OBJECT, 1, 0, count_data, &total));
+        EXPECT(allocates * OBJECT, total);
+        OK(rbd_close(thick));
+        OK(rados_conf_set(cluster, "rbd_discard_on_zeroed_write_same", allocates ? "true" : "false"));
+    }
+    OK(rbd_remove(io, "thick"));
+}
+
 static void release_and_post(rbd_completion_t call, void *result) {
     *(ssize_t *)result = rbd_aio_get_return_value(call);
     rbd_aio_release(call);
@@ -251,6 +275,7 @@ int main(void) {
     null_arguments();
     short_buffers();
     blocking_io();
+    zero_patterns();
     asynchronous_calls();
     clones_and_copies();
     closing_and_shutdown();

@@ -6,8 +6,13 @@ use std::{
     time::Duration,
 };
 
-use client::{Error, ceph::Source, mds::FsMap};
+use client::{
+    Error,
+    ceph::{Settings, Source},
+    mds::FsMap,
+};
 use filesystem::{Credentials, FileSystem, MountOptions};
+use nix::unistd::{getegid, geteuid};
 use types::Release;
 
 use super::{freeze, session::Session};
@@ -28,6 +33,18 @@ const RETIRE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Ganesha names its sessions after the host. `ika nfs run` makes the names unique through the environment.
 fn with_suffix(name: &str, variable: &str) -> String {
     format!("{name}{}", std::env::var_os(variable).unwrap_or_default().display())
+}
+
+/// The user of the options `client_mount_uid` and `client_mount_gid`. Ceph: -1 stands for the id of the process.
+fn configured_user(settings: &Settings) -> client::Result<Option<Credentials>> {
+    let id = |name: &str| {
+        let text = settings.get(name).ok().filter(|text| text != "-1");
+        let invalid = |text: &str| Error::invalid(format!("invalid {name} `{text}`: expected a number, or -1"));
+        text.map(|text| text.parse::<u32>().map_err(|_| invalid(&text))).transpose()
+    };
+    let (uid, gid) = (id("client_mount_uid")?, id("client_mount_gid")?);
+    let user = || Credentials::new(uid.unwrap_or(geteuid().into()), gid.unwrap_or(getegid().into()), Vec::new());
+    Ok(uid.or(gid).is_some().then(user))
 }
 
 /// `struct ceph_mount_info *`.
@@ -105,6 +122,8 @@ impl Mount {
         options.admission = freeze::watch()?;
         options.lock_retention = options.lock_retention.max(RETENTION_MIN);
         options.path = root.map(str::to_owned).or_else(|| option("client_mountpoint")).unwrap_or_default();
+        options.snapshot_directory = option("client_snapdir");
+        let configured_user = self.client.configure(|settings| configured_user(settings))?;
         let timeout = settings.timeout("client_mount_timeout")?;
         let mounting = async {
             // As in Ceph, the default is the oldest file system.
@@ -119,7 +138,7 @@ impl Mount {
         let session = connection.block_on(crate::connection::within(timeout, mounting))?;
         let mut session = self.client.configure(|_| session)?;
         session.checks_permissions = option("client_permissions").is_none_or(|value| value == "true");
-        session.default_user.clone_from(&lock(&self.default_user));
+        session.default_user = lock(&self.default_user).clone().or(configured_user);
         next.predecessor.clear();
         *lock(&self.session) = Some(Arc::new(session));
         Ok(0)

@@ -195,7 +195,7 @@ export!(
         completion: RbdAio,
         _hints: c_int,
     ) -> c_int {
-        image.start(completion, Request::write_same(offset, length, pattern, pattern_length)?)
+        image.start(completion, Request::write_same(image, offset, length, pattern, pattern_length)?)
     }
 
     /// Starts `rbd_write_zeroes`.

@@ -10,7 +10,7 @@ use super::{
     progress::{ProgressCallback, Reporter},
 };
 use crate::{
-    errno::{Result, fit},
+    errno::{Errno, Result, fit},
     pointers::{Buffer, Opaque, Out, Text},
     rados::ioctx::Io,
 };
@@ -204,6 +204,8 @@ export!(
     /// Renames an image.
     fn rbd_rename(io: Io, from: Text, to: Text) -> c_int {
         let (from, to) = (from.text()?, to.text()?);
-        io.with_images(async |images| images.rename(from, to).await).map(|()| 0)
+        io.with_images(async |images| images.rename(from, to).await)?;
+        // Ceph: the image's own name counts as taken.
+        if from == to { Err(Errno::EXISTS) } else { Ok(0) }
     }
 );

@@ -114,7 +114,7 @@ export!(
         pattern_length: usize,
         _hints: c_int,
     ) -> isize {
-        image.execute(Request::write_same(offset, length, pattern, pattern_length)?)
+        image.execute(Request::write_same(image, offset, length, pattern, pattern_length)?)
     }
 
     /// Zeroes a range, and returns the number of bytes. The range is freed unless `flags` asks for thick provisioning.

@@ -38,6 +38,8 @@ pub(super) struct OpenImage {
     pub number: u64,
     /// Snapshots, locks and metadata are managed through the live image, whichever snapshot is selected.
     pub live: Image,
+    /// The option `rbd_discard_on_zeroed_write_same`, as it was when the image was opened.
+    pub discards_zero_patterns: bool,
     selected: Mutex<Image>,
     pub events: OnceLock<Arc<Events>>,
     /// The asynchronous requests until their callbacks have returned, and the running callback of a watch.
@@ -150,6 +152,8 @@ fn opening(
     let (io, out) = (io.get()?, out.required()?);
     let (pool, namespace, name) = (io.pool_name()?, io.namespace()?, name.text()?.to_owned());
     let (connection, snapshot) = (Arc::clone(&io.connection), snapshot.optional_text()?.map(str::to_owned));
+    let is_off = |value: String| matches!(value.to_ascii_lowercase().as_str(), "false" | "no" | "off" | "0");
+    let discards_zero_patterns = !io.client.settings().get("rbd_discard_on_zeroed_write_same").is_ok_and(is_off);
     Ok(async move {
         let images = connection.images(&pool, &namespace).await?;
         let (Mode::Name { read_only } | Mode::Id { read_only }) = mode;
@@ -159,7 +163,16 @@ fn opening(
             Mode::Id { .. } => images.open_by_id(&name, &options).await?,
         };
         let (selected, (events, uses, watches)) = (Mutex::new(live.clone()), Default::default());
-        let image = OpenImage { connection, number: unique_number(), live, selected, events, uses, watches };
+        let image = OpenImage {
+            connection,
+            number: unique_number(),
+            live,
+            discards_zero_patterns,
+            selected,
+            events,
+            uses,
+            watches,
+        };
         if let Err(error) = image.select(snapshot.as_deref()).await {
             return image.live.close().await.and(Err(error));
         }

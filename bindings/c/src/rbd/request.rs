@@ -89,13 +89,14 @@ impl Request {
         Ok(Self { offset, length: buffers.length() as u64, kind })
     }
 
-    pub fn write_same(offset: u64, length: usize, pattern: Input, pattern_length: usize) -> Result<Self> {
+    pub fn write_same(image: Rbd, offset: u64, length: usize, pattern: Input, pattern_length: usize) -> Result<Self> {
         if pattern_length == 0 || !length.is_multiple_of(pattern_length) {
             return Err(Errno::INVALID);
         }
         let pattern = Buffers::one(pattern, pattern_length)?.gather()?;
         let is_zero = pattern.iter().all(|byte| *byte == 0);
-        let kind = if is_zero { Kind::Zero { deallocate: true } } else { Kind::WriteSame(pattern) };
+        let deallocate = image.get()?.discards_zero_patterns;
+        let kind = if is_zero { Kind::Zero { deallocate } } else { Kind::WriteSame(pattern) };
         Ok(Self { offset, length: length as u64, kind })
     }
 
