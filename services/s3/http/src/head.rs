@@ -13,7 +13,10 @@ use s3s::{
     path::{ParseS3PathError, S3Path, check_bucket_name, parse_virtual_hosted_style},
 };
 
-use crate::errors::{invalid_argument, refuse};
+use crate::{
+    errors::{invalid_argument, refuse},
+    parameters::{EVENTS, refuse_listening},
+};
 
 /// Everything but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -112,6 +115,9 @@ impl Head {
                 continue;
             }
             if query.contains_key(&name) {
+                if name == EVENTS {
+                    return Err(refuse_listening());
+                }
                 return Err(invalid_argument(format!("The query parameter `{name}` appears more than once.")));
             }
             query.insert(name, value);

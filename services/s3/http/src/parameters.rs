@@ -8,7 +8,7 @@
 //! define are ignored on GET and HEAD, and otherwise if they begin with `x-`.
 
 use hyper::Method;
-use s3s::S3Result;
+use s3s::{S3Error, S3Result};
 
 use crate::{
     errors::{invalid_argument, not_implemented},
@@ -151,6 +151,13 @@ pub fn check_batch_upload(head: &Head) -> S3Result<()> {
     Ok(())
 }
 
+/// The query parameter with which MinIO's clients listen for events. They repeat it for each kind of event.
+pub(crate) const EVENTS: &str = "events";
+
+pub(crate) fn refuse_listening() -> S3Error {
+    not_implemented("Listening for `events`, as `mc watch` does, is not implemented. Use bucket notifications.")
+}
+
 impl Accepted {
     /// Refuses whatever `operation` would otherwise ignore.
     pub fn check(&self, operation: &str, head: &Head) -> S3Result<()> {
@@ -180,6 +187,7 @@ impl Accepted {
             !is_s3_parameter(name) && !lists(MINIO_PARAMETERS, name) && (is_read || name.starts_with("x-"))
         };
         match head.query.keys().find(|name| !lists(self.query, name) && !is_own(name)) {
+            Some(name) if name == EVENTS => Err(refuse_listening()),
             Some(name) => Err(not_implemented(format!("{operation} does not support the query parameter `{name}`."))),
             None => Ok(()),
         }
@@ -238,6 +246,16 @@ mod tests {
         }
         let batch = |value| Head::for_test("PUT", "/bucket/a.tar", &[("x-amz-meta-snowball-auto-extract", value)]);
         assert!(check_batch_upload(&batch("true")).is_err() && check_batch_upload(&batch("false")).is_ok());
+    }
+
+    #[test]
+    fn listening_for_events_is_refused_by_its_name() {
+        for query in ["events=s3:ObjectCreated:*", "events=s3:ObjectCreated:*&events=s3:ObjectRemoved:*"] {
+            let (parts, ()) = hyper::Request::get(format!("/bucket?{query}")).body(()).unwrap().into_parts();
+            let error = Head::parse(parts, &[]).and_then(|head| LIST_OBJECTS.check("ListObjects", &head)).unwrap_err();
+            assert_eq!(error.code().as_str(), "NotImplemented");
+            assert!(error.message().unwrap().contains("`mc watch`"), "{query}");
+        }
     }
 
     #[test]
