@@ -79,6 +79,11 @@ fn active_report<'v>(view: &View<'v>, fs_map: &FsMap, volume: &Volume) -> Option
     view.memory.mds.reports(fs_map).remove(&volume.id).filter(|report| report.state == VolumeState::Active)
 }
 
+/// Whether a running MDS is about to report the volume as active. The client repeats a command until then.
+fn is_starting(view: &View<'_>, volume: &Volume) -> Result<bool> {
+    Ok(matches!(Overview::of(view)?.state(volume), "replay" | "reconnect" | "unknown"))
+}
+
 fn quota_json(volume: &Volume) -> Value {
     if volume.quota_bytes == 0 { json!("infinite") } else { json!(volume.quota_bytes) }
 }
@@ -141,7 +146,7 @@ pub(crate) fn rm(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> R
             Some(_) => {
                 return Err(Error::coded(ErrorCode::NotEmpty, format!("subvolume '{name}' has snapshots; {advice}")));
             }
-            None if matches!(Overview::of(view)?.state(&volume), "replay" | "reconnect" | "unknown") => {
+            None if is_starting(view, &volume)? => {
                 return Err(Error::retry(format!("subvolume '{name}' is not active yet; wait, or {advice}")));
             }
             None => {
@@ -165,8 +170,15 @@ pub(crate) fn resize(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let mut fs_map = FsMap::of(draft.map())?;
     let volume = Volume { quota_bytes: parse_quota(arguments.text("new_size"))?, ..named(&fs_map, arguments)?.clone() };
     let used = used_bytes(view, &fs_map, &volume);
-    if arguments.is_confirmed("no_shrink") && volume.quota_bytes > 0 {
-        let used = used.ok_or_else(|| Error::invalid("the subvolume is not active, so its usage is unknown"))?;
+    let was_ever_served = volume.barrier.0 > 0;
+    if arguments.is_confirmed("no_shrink") && volume.quota_bytes > 0 && was_ever_served {
+        let used = match used {
+            Some(used) => used,
+            None if is_starting(view, &volume)? => {
+                return Err(Error::retry("the subvolume is not active yet, so its usage is unknown"));
+            }
+            None => return Err(Error::invalid("the subvolume is not active, so its usage is unknown")),
+        };
         if volume.quota_bytes < used {
             let size = volume.quota_bytes;
             return Err(Error::invalid(format!("the new size of {size} bytes is less than the {used} bytes in use")));
