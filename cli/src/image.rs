@@ -19,7 +19,7 @@ mod trash;
 use std::time::Duration;
 
 use arguments::ImageCommand;
-pub(crate) use arguments::{ImageArguments, with_named_arguments};
+pub(crate) use arguments::{ImageArguments, NAMED_ARGUMENTS, with_named_arguments};
 use client::{Error, Result};
 use devices::DeviceCommand;
 pub(crate) use inspect::used_bytes;

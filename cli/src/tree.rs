@@ -7,7 +7,7 @@ use std::{ffi::OsString, iter};
 use clap::{Arg, ArgGroup, Command, Parser};
 pub use replies::commands::Effect;
 
-use crate::arguments::Words;
+use crate::{arguments::Words, image::NAMED_ARGUMENTS};
 
 /// The group of the options with which a command counts as [`Effect::Changes`].
 const CHANGING: &str = "changing options";
@@ -150,6 +150,10 @@ fn option_length(path: &[&Command], word: &str) -> Option<usize> {
     let (long, short) = (word.strip_prefix("--"), word.strip_prefix('-')?.chars().next()?);
     if long.is_some_and(|long| long.contains('=')) {
         return Some(1);
+    }
+    let is_image_command = path.get(1).is_some_and(|family| family.get_name() == "image");
+    if is_image_command && long.is_some_and(|long| NAMED_ARGUMENTS.contains(&long)) {
+        return Some(2);
     }
     let length = |option: &Arg| {
         let is_named = match long {

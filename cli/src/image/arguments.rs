@@ -229,8 +229,10 @@ fn is_by_id(line: &CommandLine) -> bool {
         )
 }
 
-/// Turns the positional arguments into the flags `--image`, `--image-id`, `--dest`, `--path` and `--group`, where `line`
-/// uses those.
+/// The flags that can replace positional arguments. The tree of commands does not declare them.
+pub(crate) const NAMED_ARGUMENTS: [&str; 5] = ["image", "image-id", "dest", "path", "group"];
+
+/// Turns the positional arguments into those [`NAMED_ARGUMENTS`] that `line` uses.
 pub(crate) fn with_named_arguments(command: Command, line: &CommandLine) -> Command {
     let is_used = |flag: &str| has_flag(line, flag);
     let is_image = |argument: &Arg| ["image", "snapshot", "source", "new_image"].contains(&argument.get_id().as_str());
