@@ -1,4 +1,4 @@
-//! The ten tasks of docs/using/client.md, run. Its Rust blocks stand here word for word, which a test compares.
+//! Runs the Rust blocks of `tour.md` and of docs/using/client.md. They stand here word for word, which a test compares.
 
 use std::{fs, io, path::Path, time::Duration};
 
@@ -125,15 +125,13 @@ fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
 #[test]
 fn the_page_shows_this_code_and_counts_its_lines() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let page = fs::read_to_string(root.join("docs/using/client.md")).unwrap();
+    let guide = fs::read_to_string(root.join("docs/using/client.md")).unwrap();
+    let page = include_str!("tour.md");
     let own = bare(include_str!("tour.rs"));
-    for block in blocks(&page, "rust") {
-        assert!(
-            own.contains(&bare(block)),
-            "docs/using/client.md shows what client/tests/cluster/tour.rs has not:\n{block}"
-        );
+    for block in [blocks(&guide, "rust"), blocks(page, "rust")].concat() {
+        assert!(own.contains(&bare(block)), "a page shows what client/tests/cluster/tour.rs has not:\n{block}");
     }
-    let tasks: Vec<&str> = page.split("\n### ").skip(1).collect();
+    let tasks: Vec<&str> = page.split("\n## ").skip(1).collect();
     assert_eq!(tasks.len(), 10);
     for task in tasks {
         let title = task.lines().next().unwrap();

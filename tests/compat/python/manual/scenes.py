@@ -76,9 +76,7 @@ SCENES = {
             "ika backup schedule": "setup: aws s3 rb --force s3://photos-copy",
         },
     ),
-    "docs/operating/dashboard.md": Scene(
-        FOUR_HOSTS, {"127.0.0.1:8080/": "127.0.0.1:…/"}, {"ika mgr run": "not run: the cluster has a manager"}
-    ),
+    "docs/operating/dashboard.md": Scene(FOUR_HOSTS, {"127.0.0.1:8080/": "127.0.0.1:…/"}),
     "docs/operating/disaster-recovery.md": Scene(
         [
             *(f"ika up --detach --mons 1 --osds 1 --data {data}" for data in ("west", "ika-data")),
@@ -98,20 +96,13 @@ SCENES = {
             "export RESTIC_REPOSITORY": "not run: needs restic; backups.py restores with it",
         },
     ),
-    "docs/operating/erasure-coding.md": Scene(
-        [*FOUR_HOSTS, "head -c 40M /dev/urandom >large; aws s3 mb s3://first; aws s3 cp large s3://first/"],
-        {"fail node2": "fail host1", "moved 3 versions (28311552 bytes)": "moved …"},
-    ),
+    "docs/operating/erasure-coding.md": Scene([FOUR_HOSTS[0], "head -c 40M /dev/urandom >large"]),
     "docs/operating/growing.md": Scene(
         ["ika up --detach --listen 192.0.2.1 --mons 1 --mds 0"],
         {"--mon 192.0.2.1:3300": "--data joined --host other --mon $(grep -om1 '192.0.2.1:[0-9]*' ika-data/ika.toml)"},
         {"ika join --device /dev/nvme0n1": "setup: ika down && rm -r ika-data && ika init --listen 192.0.2.1 --role mon,mgr"},
     ),
-    "docs/operating/hosts.md": Scene(
-        [*THREE_HOSTS, "ika auth join-token", THREE_HOSTS[2].replace("node3", "node4"), HEALTHY],
-        ONLY_CONSOLE,
-        {"ika host drain node4": f"setup: {HEALTHY}"},
-    ),
+    "docs/operating/hosts.md": Scene([*THREE_HOSTS, HEALTHY], ONLY_CONSOLE),
     "docs/operating/install.md": Scene(THREE_HOSTS, ONLY_CONSOLE),
     "docs/operating/migration.md": Scene(
         [
@@ -198,11 +189,7 @@ SCENES = {
     ),
     "docs/using/s3-iam.md": Scene(server("photos")),
     "docs/using/s3-integration.md": Scene(
-        [
-            *server("docs,photos,logs"),
-            "mkdir site; echo hello >site/index.html",
-            "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=company -keyout ca.key -out company-ca.pem",
-        ],
+        [*server("docs,photos,logs"), "mkdir site; echo hello >site/index.html"],
         {},
         {"ika s3 import": "not run: needs old.example.com"},
     ),
