@@ -6,6 +6,9 @@ use serde_json::{Value, json};
 
 use crate::console::Console;
 
+const REMEDIES: &str = "`ika backup restore REMOTE bucket:NAME --path KEY --force` brings an object's data back; \
+                        see also --fix and --remove-damaged";
+
 /// The result for one bucket.
 struct Checked {
     lines: Vec<String>,
@@ -39,7 +42,7 @@ pub(super) async fn one(s3: &Administration, bucket: &str, repairs: Repairs, con
     if is_consistent {
         return Ok(());
     }
-    Err(Error::damaged(format!("bucket `{bucket}` is inconsistent; see --fix and --remove-damaged")))
+    Err(Error::damaged(format!("bucket `{bucket}` is inconsistent; {REMEDIES}")))
 }
 
 /// A bucket that cannot be checked is reported, and does not hide the others.
@@ -69,7 +72,7 @@ pub(super) async fn all(s3: &Administration, repairs: Repairs, console: Console)
         return Ok(());
     }
     Err(Error::damaged(format!(
-        "these buckets are inconsistent or cannot be checked: {}; see --fix and --remove-damaged",
+        "these buckets are inconsistent or cannot be checked: {}; {REMEDIES}",
         failed.join(", ")
     )))
 }

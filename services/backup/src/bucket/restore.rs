@@ -181,14 +181,18 @@ impl Target<'_> {
     /// The backup's current object also becomes the current one, above versions that the key has got since. A restore
     /// of `all` leaves those on top.
     async fn put_version(&self, versions: &Versions<'_>, record: &Record, node: &Node) -> Result<()> {
+        let write = async |slot: Slot| {
+            self.restorer.meter.transfer(node.size).await;
+            let content = self.restorer.repository.content(node, false).await?;
+            versions.write(record, slot, content.map_ok(|(_, chunk)| chunk).boxed()).await
+        };
+        if self.restorer.options.force && versions.needs_repair(record).await? {
+            write(Slot::Original).await?;
+        }
         let original = self.restorer.options.path.is_none().then_some(Slot::Original);
         for slot in original.into_iter().chain(record.is_current().then_some(Slot::Newest)) {
             match versions.prepare(record, slot).await? {
-                Need::Write => {
-                    self.restorer.meter.transfer(node.size).await;
-                    let content = self.restorer.repository.content(node, false).await?;
-                    versions.write(record, slot, content.map_ok(|(_, chunk)| chunk).boxed()).await?;
-                }
+                Need::Write => write(slot).await?,
                 Need::Taken if !record.is_current() => self.remark(format!(
                     "the earlier version {} of `{}` was not restored: the key has another one with this id",
                     record.version_id().escape_debug(),

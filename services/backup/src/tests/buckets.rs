@@ -4,13 +4,14 @@ use std::{future::poll_fn, task::Poll};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use client::ErrorKind;
+use futures::TryStreamExt;
 use jobs::Meter;
 use md5::{Digest, Md5};
-use s3::{Holder, RateLimit, archive::Record};
+use s3::{Holder, RateLimit, Repairs, archive::Record};
 use serde_json::json;
 
 use super::s3_site::{Pairs, S3Site, User};
-use crate::{Backup, Catalog, lines::short_hash};
+use crate::{Backup, Catalog, RestoreOptions, lines::short_hash, restore};
 
 const PUBLIC: Pairs<'_> = &[("x-amz-acl", "public-read")];
 
@@ -255,6 +256,54 @@ async fn a_forced_restore_makes_the_saved_objects_current_and_removes_no_version
             }
             assert_eq!(ada.0.raw_versions(bucket, None).await.unwrap().len(), versions_after);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_forced_restore_repairs_the_versions_whose_data_is_missing() {
+    let site = S3Site::start().await;
+    let (ada, pool) = (&site.ada, site.cluster.pool(".s3.data").await.unwrap());
+    let lose_data = async || {
+        for name in pool.objects().try_collect::<Vec<_>>().await.unwrap() {
+            pool.object_named(name).remove().await.unwrap();
+        }
+    };
+    for (bucket, stored) in [("plain", 3), ("locked", 4)] {
+        let has_lock = (bucket == "locked").to_string();
+        ada.document("PUT", bucket, &[], &[("x-amz-bucket-object-lock-enabled", &has_lock)], "").await;
+        let [blob, parts, sealed] = ["blob", "parts", "sealed"].map(|key| format!("{bucket}/{key}"));
+        ada.put(&blob, &[], vec![0; 70_000]).await;
+        ada.put(&blob, &[], vec![1; 70_000]).await;
+        ada.put_parts(&parts, &[], &[]).await;
+        ada.put(&sealed, &[("x-amz-server-side-encryption", "AES256")], vec![3; 70_000]).await;
+        let source = format!("bucket:{bucket}");
+        let (backup, listing) = (site.back_up(&source).await, ada.versions(bucket).await);
+        if bucket == "locked" {
+            ada.set(&blob, "legal-hold", "<LegalHold><Status>ON</Status></LegalHold>").await;
+        }
+        let damaged = async || site.s3.check_bucket(bucket, Repairs::default()).await.unwrap().damaged_left;
+        let restore_blob = async || {
+            let options = RestoreOptions { path: Some("blob".to_owned()), force: true, ..RestoreOptions::default() };
+            Box::pin(restore(&site.cluster, &site.repository, &backup, &options, &Meter::new(None))).await.unwrap();
+            assert!(ada.get(&blob).await.unwrap() == vec![1; 70_000], "{bucket}");
+        };
+
+        lose_data().await;
+        assert_eq!(damaged().await, stored);
+        restore_blob().await;
+        assert_eq!(damaged().await, stored - 1);
+        assert_eq!(site.restore(&backup, &source, true).await, Ok(Vec::new()));
+        assert_eq!((damaged().await, ada.versions(bucket).await), (0, listing));
+        assert_eq!(ada.get(&parts).await.unwrap().len(), (5 << 20) + 107);
+        assert!(ada.get(&sealed).await.unwrap() == vec![3; 70_000]);
+        if bucket == "locked" {
+            assert!(ada.setting(&blob, "legal-hold").await.contains(">ON<"));
+        }
+
+        // A later version with the saved bytes is no substitute if it has lost them too.
+        ada.put(&blob, &[], vec![1; 70_000]).await;
+        lose_data().await;
+        restore_blob().await;
     }
 }
 

@@ -1,10 +1,10 @@
 //! Reads the records and the bytes of versions.
 
-use client::{Error, Result, classes::s3_index::Data};
-use futures::future::BoxFuture;
+use client::{Error, ErrorKind, Result, classes::s3_index::Data};
+use futures::{TryStreamExt, future::BoxFuture};
 use s3_policy::{Acl, account_name};
 use s3_store::{
-    encryption::{Envelope, KeySource, stored_size},
+    encryption::{Envelope, KeySource, ObjectKey, stored_size},
     objects::{Part, Version},
 };
 
@@ -116,18 +116,38 @@ impl Versions<'_> {
     /// `NotFound` if the data has gone.
     pub fn read<'a>(&'a self, listed: &'a Listed) -> BoxFuture<'a, Result<Chunks>> {
         Box::pin(async move {
-            let storage = &self.store.storage;
-            let mut parts = self.parts(listed).await?;
-            let mut key = None;
-            if let Some(envelope) = &listed.version.encryption {
-                key = envelope.open(&storage.keys).await?;
-                if key.is_none() {
-                    parts.iter_mut().for_each(|part| part.size = stored_size(part.size));
-                }
-            }
-            let size = parts.iter().map(|part| part.size).sum();
-            storage.blobs.read(listed.version.data, parts, 0..size, key.as_ref())
+            let key = match &listed.version.encryption {
+                Some(envelope) => envelope.open(&self.store.storage.keys).await?,
+                None => None,
+            };
+            self.read_with(listed, key.as_ref()).await
         })
+    }
+
+    /// Without a key, an encrypted version is read as ciphertext.
+    async fn read_with(&self, listed: &Listed, key: Option<&ObjectKey>) -> Result<Chunks> {
+        let mut parts = self.parts(listed).await?;
+        if listed.version.encryption.is_some() && key.is_none() {
+            parts.iter_mut().for_each(|part| part.size = stored_size(part.size));
+        }
+        let size = parts.iter().map(|part| part.size).sum();
+        self.store.storage.blobs.read(listed.version.data, parts, 0..size, key)
+    }
+
+    /// Reads all of the version's data, because only a read finds a damaged block.
+    pub(super) async fn is_readable(&self, key: &str, version: Version) -> Result<bool> {
+        if version.data == Data::Nothing {
+            return Ok(true);
+        }
+        let listed = Listed { key: key.to_owned(), version, is_latest: false };
+        let outcome = match self.read_with(&listed, None).await {
+            Ok(chunks) => chunks.try_for_each(|_| std::future::ready(Ok(()))).await,
+            Err(error) => Err(error),
+        };
+        match outcome {
+            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Damaged) => Ok(false),
+            outcome => outcome.map(|()| true),
+        }
     }
 
     async fn parts(&self, listed: &Listed) -> Result<Vec<Part>> {

@@ -82,7 +82,32 @@ fn changed() -> Error {
     Error::exists("a client has changed the key meanwhile, or another version has this one's place")
 }
 
+fn has_bytes(found: &Version, record: &Record) -> bool {
+    (found.is_marker, found.size, &found.etag) == (record.is_marker, record.size, &record.etag)
+}
+
+fn is_saved(found: &Version, record: &Record) -> bool {
+    has_bytes(found, record) && (found.id, found.modified_ms) == (record.id, record.modified_ms)
+}
+
 impl Versions<'_> {
+    /// Whether the bucket has the saved version, but its data is missing or damaged. A [write](Self::write) to
+    /// [`Slot::Original`] then replaces that data. Always false when [keeping existing versions](Self::keeping_existing).
+    pub fn needs_repair<'a>(&'a self, record: &'a Record) -> BoxFuture<'a, Result<bool>> {
+        Box::pin(async move {
+            let Some(found) = self.repairable(record).await? else { return Ok(false) };
+            Ok(!self.is_readable(&record.key, found).await?)
+        })
+    }
+
+    /// The saved version, if the bucket has it and a restore may change it.
+    async fn repairable(&self, record: &Record) -> StoreResult<Option<Version>> {
+        if self.keeps_existing {
+            return Ok(None);
+        }
+        Ok(self.store.version(&record.key, Some(record.id)).await?.filter(|found| is_saved(found, record)))
+    }
+
     /// Finds out what the slot needs. If it has the saved version itself, this restores the metadata, tags and ACL. A
     /// later version is never changed, even if it has the same bytes.
     pub fn prepare<'a>(&'a self, record: &'a Record, slot: Slot) -> BoxFuture<'a, Result<Need>> {
@@ -91,15 +116,18 @@ impl Versions<'_> {
             let Some(found) = self.store.version(&record.key, id).await? else {
                 return Ok(if self.keeps_existing && slot == Slot::Newest { Need::Taken } else { Need::Write });
             };
-            let has_bytes = (found.is_marker, found.size, &found.etag) == (record.is_marker, record.size, &record.etag);
-            let is_saved = has_bytes && (found.id, found.modified_ms) == (record.id, record.modified_ms);
+            let is_saved = is_saved(&found, record);
             if self.keeps_existing {
                 return Ok(if is_saved { Need::Nothing } else { Need::Taken });
             }
             if is_saved {
                 return self.update(record, &found).await.map(|()| Need::Nothing);
             }
-            if has_bytes && slot == Slot::Newest && self.with_saved_metadata(record, &found).await? == found {
+            if slot == Slot::Newest
+                && has_bytes(&found, record)
+                && self.with_saved_metadata(record, &found).await? == found
+                && self.is_readable(&record.key, found).await?
+            {
                 return Ok(Need::Nothing);
             }
             Ok(if slot == Slot::Newest || self.replaces_null(record) { Need::Write } else { Need::Taken })
@@ -303,6 +331,13 @@ impl Versions<'_> {
         if self.replaces_null(record) {
             old = self.store.version(key, Some(VersionId::Null)).await?;
         }
-        self.store.insert_completing(key, old.as_ref(), version, completion, &Silent).await
+        if self.store.insert_completing(key, old.as_ref(), version, completion, &Silent).await? {
+            return Ok(true);
+        }
+        // A repair removes nothing, so a lock does not prevent it.
+        let Some(found) = self.repairable(record).await? else { return Ok(false) };
+        let Version { position, lock, foreign_id, replication, .. } = found.clone();
+        let repaired = Version { position, lock, foreign_id, replication, ..version.clone() };
+        self.store.replace_completing(key, &found, &repaired, completion, (&Silent, None)).await
     }
 }

@@ -521,11 +521,24 @@ impl Store {
         new: &'a Version,
         (actor, event): (&'a dyn Actor, Option<&'static str>),
     ) -> BoxFuture<'a, StoreResult<bool>> {
+        self.replace_completing(key, old, new, None, (actor, event))
+    }
+
+    /// Acts as [`Self::replace`] for a version whose new data may be the parts of an upload.
+    pub fn replace_completing<'a>(
+        &'a self,
+        key: &'a str,
+        old: &'a Version,
+        new: &'a Version,
+        completion: Option<Completion<'a>>,
+        (actor, event): (&'a dyn Actor, Option<&'static str>),
+    ) -> BoxFuture<'a, StoreResult<bool>> {
         Box::pin(async move {
             let events = event.map(|event| self.events(&self.bucket, actor, event, key, new)).unwrap_or_default();
             let mut new = new.clone();
             let changes = self.track_change(key, old, &mut new).await?;
-            self.apply(actor, key, Edit { old: Some(old), new: Some(&new), events, changes, ..Edit::default() }).await
+            let edit = Edit { old: Some(old), new: Some(&new), completion, events, changes, ..Edit::default() };
+            self.apply(actor, key, edit).await
         })
     }
 
