@@ -13,7 +13,7 @@ use types::{Result, Time};
 /// A subvolume of the file system.
 #[derive(Debug, Clone)]
 pub struct Subvolume {
-    /// The id in the file system map.
+    /// The id in the file system map, or an alias that [`Backend::id_in_map`] translates.
     pub id: u64,
     /// The name under `/volumes`.
     pub name: String,
@@ -29,6 +29,10 @@ pub trait Backend: Send + Sync + 'static {
     fn root_volume(&self) -> u64;
     /// The subvolumes in the order of their ids. `refresh` first fetches the newest map.
     fn subvolumes(&self, refresh: bool) -> BoxFuture<'_, Result<Vec<Subvolume>>>;
+    /// The id by which the monitors and the MDS know a volume.
+    fn id_in_map(&self, volume: u64) -> u64 {
+        volume
+    }
     /// The setting `nowsync` of a volume.
     fn defers_metadata(&self, _volume: u64) -> Result<bool> {
         Ok(false)

@@ -27,6 +27,9 @@ use crate::{
     timestamp,
 };
 
+/// What tells apart the subvolumes that have had the same id: the highest two of its 24 bits in an inode number.
+const ALIAS_BITS: [u64; 3] = [1 << 22, 2 << 22, 3 << 22];
+
 /// The mount's connection to the cluster.
 struct Parent {
     cluster: Cluster,
@@ -41,8 +44,8 @@ pub(crate) struct ClusterBackend {
     root: VolumeId,
     /// An MDS has taken a child id for the id of its parent.
     avoids_child_ids: Arc<AtomicBool>,
-    /// The path that each volume had when this client first used it.
-    paths: Mutex<BTreeMap<VolumeId, String>>,
+    /// The id and the path of the volume for which this client has first used each [`Subvolume::id`].
+    used: Mutex<BTreeMap<u64, (VolumeId, String)>>,
     /// Whether the client is a mirror's sync.
     is_mirror: bool,
 }
@@ -56,9 +59,9 @@ impl ClusterBackend {
             tracing::warn!(%error, "cannot read the cluster time; files get the time of this host");
             ClusterClock::local()
         });
-        let (avoids_child_ids, paths) = Default::default();
+        let (avoids_child_ids, used) = Default::default();
         let parent = Mutex::new(Parent { cluster: cluster.clone(), replaced: 0 });
-        let backend = Self { parent, clock, name: name.to_owned(), root, avoids_child_ids, paths, is_mirror };
+        let backend = Self { parent, clock, name: name.to_owned(), root, avoids_child_ids, used, is_mirror };
         Ok((Arc::new(backend), map))
     }
 
@@ -79,10 +82,23 @@ impl ClusterBackend {
         Ok(parent.cluster.clone())
     }
 
-    /// Monitors that have returned to an earlier state give the id of a subvolume to the next new one.
-    fn check_same_volume(&self, volume: &Volume) -> Result<()> {
-        let (mut paths, path) = (self.paths.lock().unwrap_or_else(PoisonError::into_inner), volume.path());
-        if *paths.entry(volume.id).or_insert_with(|| path.clone()) == path { Ok(()) } else { Err(gone(volume.id)) }
+    fn used(&self) -> MutexGuard<'_, BTreeMap<u64, (VolumeId, String)>> {
+        self.used.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Uses the number for this volume, unless it stands for another one. Monitors that have returned to an earlier
+    /// state give the id of a subvolume to the next new one, which the handles of the lost one must not reach.
+    fn reserve(&self, number: u64, volume: &Volume) -> bool {
+        let identity = (volume.id, volume.path());
+        *self.used().entry(number).or_insert_with(|| identity.clone()) == identity
+    }
+
+    /// The volume's id, or an alias if this client has used that id for a lost subvolume.
+    fn number_of(&self, volume: &Volume) -> u64 {
+        let id = volume.id.0;
+        let is_taken = self.used().get(&id).is_some_and(|(used, path)| *used != volume.id || *path != volume.path());
+        let aliases = ALIAS_BITS.into_iter().filter(|_| is_taken);
+        aliases.map(|bits| id ^ bits).find(|alias| self.reserve(*alias, volume)).unwrap_or(id)
     }
 
     /// A handle without timeouts: a write that timed out could still take effect after its lease was returned.
@@ -118,11 +134,17 @@ impl Backend for ClusterBackend {
             let map = if refresh { cluster.refresh_map().await? } else { cluster.map() };
             let map = FsMap::of(map.map())?;
             let existing = map.volumes_of(&self.name).filter(|volume| !volume.is_removed);
-            Ok(existing
-                .filter_map(|volume| Some(Subvolume { id: volume.id.0, name: volume.subvolume.clone()? }))
-                .collect())
+            let mut subvolumes: Vec<Subvolume> = existing
+                .filter_map(|volume| Some(Subvolume { name: volume.subvolume.clone()?, id: self.number_of(volume) }))
+                .collect();
+            subvolumes.sort_by_key(|subvolume| subvolume.id);
+            Ok(subvolumes)
         }
         .boxed()
+    }
+
+    fn id_in_map(&self, volume: u64) -> u64 {
+        self.used().get(&volume).map_or(volume, |(id, _)| id.0)
     }
 
     fn defers_metadata(&self, volume: u64) -> Result<bool> {
@@ -136,13 +158,13 @@ impl Backend for ClusterBackend {
         parent.replaced + u64::from(parent.cluster.has_other_history())
     }
 
-    fn attach(&self, volume: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
+    fn attach(&self, number: u64) -> BoxFuture<'_, Result<Arc<dyn Attachment>>> {
         async move {
             let cluster = self.new_client().await?;
-            let (map, volume) = (cluster.map(), VolumeId(volume));
+            let (map, volume) = (cluster.map(), VolumeId(self.id_in_map(number)));
             let entry = FsMap::of(map.map())?.volumes.remove(&volume);
-            let entry = entry.filter(|entry| entry.file_system == self.name).ok_or_else(|| gone(volume))?;
-            self.check_same_volume(&entry)?;
+            let is_meant = |entry: &Volume| entry.file_system == self.name && self.reserve(number, entry);
+            let entry = entry.filter(is_meant).ok_or_else(|| gone(volume))?;
             let pool = map.map().pools.get(&entry.data_pool).ok_or_else(|| gone(volume))?;
             // Each write is idempotent, and its grant excludes other writers of those bytes until it has returned.
             let pool = cluster.pool(&pool.name).await?.namespace(entry.namespace()).repeating_forgotten_writes();

@@ -83,7 +83,7 @@ impl Volume {
                 return false;
             }
             let claims = self.drop_cache(&mut state);
-            let hello = Hello { volume: self.id, client, session: None, attempt, claims };
+            let hello = Hello { volume: self.backend.id_in_map(self.id), client, session: None, attempt, claims };
             state.session.greet(Arc::clone(&sender), hello, &self.front_end.identity);
         }
         let messages = async {

@@ -208,6 +208,8 @@ async fn the_open_files_of_a_mount_fail_when_the_cluster_returns_to_an_earlier_s
     }
     harness.command("fs subvolume create home lost").await;
     harness.admin.set_epoch_barrier(harness.admin.refresh_map().await.unwrap().epoch()).await.unwrap();
+    put(&fs, "/volumes/lost/f", "lost").await.unwrap();
+    let lost = stat(&fs, "/volumes/lost").await.unwrap().id;
     let file = create(&fs, "/f", 0).await.unwrap();
     fs.write(file, 0, b"new").await.unwrap();
     fs.fsync(file).await.unwrap();
@@ -221,4 +223,14 @@ async fn the_open_files_of_a_mount_fail_when_the_cluster_returns_to_an_earlier_s
     assert_eq!(list(&fs, "/volumes").await.unwrap_or_default(), [""; 0]);
     put(&fs, "/g", "later").await.unwrap();
     assert_eq!(get(&fs, "/g").await.unwrap(), b"later");
+
+    harness.admin = harness.memory.connect().await.unwrap();
+    // The first of these gets the id of the lost subvolume.
+    for name in ["heir", "other"] {
+        harness.command(&format!("fs subvolume create home {name}")).await;
+        put(&fs, &format!("/volumes/{name}/f"), name).await.unwrap();
+        assert_eq!(get(&harness.mount().await, &format!("/volumes/{name}/f")).await.unwrap(), name.as_bytes());
+    }
+    assert_eq!(list(&fs, "/volumes").await.unwrap().len(), 2);
+    assert_eq!(fs.getattr(lost).await.err(), Some(Errno::ESTALE));
 }
