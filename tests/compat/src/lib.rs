@@ -7,6 +7,8 @@ mod browser;
 mod guest;
 mod http;
 mod promtool;
+#[cfg(doctest)]
+mod rust_programs;
 mod tools;
 mod tree;
 mod unpacked;
