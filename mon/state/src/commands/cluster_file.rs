@@ -58,6 +58,9 @@ struct Report {
     effect: Option<Effect>,
     #[serde(skip)]
     is_confirmed: bool,
+    /// Whether listed hosts have yet to join. The effect omits them, because their disks are unknown.
+    #[serde(skip)]
+    awaits_hosts: bool,
 }
 
 impl Report {
@@ -85,7 +88,7 @@ impl Report {
         let lists = [("change", &self.changes), ("waiting", &self.waiting), ("kept", &self.kept)];
         let mut rows: Vec<(&str, String)> =
             lists.into_iter().flat_map(|(label, list)| list.iter().map(move |line| (label, line.clone()))).collect();
-        rows.extend(self.effect.iter().flat_map(Effect::rows));
+        rows.extend(self.effect.iter().flat_map(|effect| effect.rows(self.awaits_hosts)));
         rows.extend(self.refused.iter().map(|line| ("REFUSED", line.clone())));
         let mut text = match (self.changes.is_empty() && self.refused.is_empty(), self.dry_run) {
             (true, _) => "nothing to change",
@@ -143,8 +146,8 @@ pub(super) fn apply(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
 
     if !draft.changes_since(&checkpoint).is_empty() {
         choose_tries::plan(draft)?;
-        let receivers = pins::receivers(&draft.map().crush, &hosts::arriving(&before, draft.map(), &moved));
-        pins::keep_placement(draft, &before, &receivers)?;
+        let arriving = hosts::arriving(&before, draft.map(), &moved);
+        pins::keep_placement(draft, &before, &arriving)?;
         let changes = draft.changes_since(&checkpoint);
         let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
         if !outages.is_empty() {
@@ -159,6 +162,7 @@ pub(super) fn apply(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
             report.effect = Some(effect);
         }
     }
+    report.awaits_hosts = !hosts::pending(view, draft).is_empty();
     report.shorten();
     if !report.dry_run && !report.refused.is_empty() {
         return Err(Error::invalid(format!("nothing was changed: {}", report.refused.join("; "))));

@@ -126,8 +126,7 @@ pub(super) fn move_hosts(view: &View<'_>, draft: &mut Draft, arguments: &Argumen
     let mut status = format!("moved {} to {}", hosts.join(", "), location::describe(&before.crush, parent));
     edit(draft, |crush| hosts.iter().try_for_each(|host| location::place_host(crush, host, parent)))?;
     choose_tries::plan(draft)?;
-    let receivers = pins::receivers(&draft.map().crush, &arriving);
-    if before.crush != draft.map().crush && !pins::keep_placement(draft, &before, &receivers)? {
+    if before.crush != draft.map().crush && !pins::keep_placement(draft, &before, &arriving)? {
         status += &format!("; CRUSH moves data, because the cluster has more than {GROUPS_MAX} PGs");
     }
     edit(draft, |crush| match crush.item_by_name(UNLOCATED) {

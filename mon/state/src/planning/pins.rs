@@ -4,6 +4,8 @@
 //! 1. A pin is in the epoch of the change, so no OSD starts to move the PG.
 //! 2. A pin obeys the pool's rule. The epoch that turns any upmap against the rule removes that upmap.
 
+mod shares;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -13,16 +15,17 @@ use crush::CrushMap;
 use map::{Change, ClusterMap, Mapping, OsdState, Pool, Remapper};
 use types::{OsdId, PgId, Release, Result};
 
+use self::shares::Target;
 use super::movement::GROUPS_MAX;
 use crate::model::{
     draft::{Draft, preview},
     entry::LogLevel,
-    hierarchy::{ancestors, contains_osd, device_of, from_crush, osds_below},
+    hierarchy::{ancestors, contains_osd, device_of, from_crush},
     spread::Spread,
 };
 
 /// Pins the PGs that the draft's map places elsewhere than `before` does, as far as their rules allow. The `arriving`
-/// OSDs keep what CRUSH gives them. Returns false, and pins nothing, if a monitor cannot map so many PGs.
+/// OSDs receive their shares. Returns false, and pins nothing, if a monitor cannot map so many PGs.
 pub(crate) fn keep_placement(draft: &mut Draft, before: &ClusterMap, arriving: &BTreeSet<OsdId>) -> Result<bool> {
     if before.pools.values().map(|pool| u64::from(pool.pg_num)).sum::<u64>() > GROUPS_MAX {
         return Ok(false);
@@ -34,27 +37,29 @@ pub(crate) fn keep_placement(draft: &mut Draft, before: &ClusterMap, arriving: &
     for pool in new.map().pools.values() {
         let (Some(was), Some(spread)) = (before.pools.get(&pool.id), Spread::of(new.map(), pool)) else { continue };
         let former = Spread::of(before, was);
-        for pg in was.pgs().filter(|pg| pg.seed < pool.pg_num) {
-            let held = before.upmapped(was, pg, old.raw(pg));
+        let unmoved = |pg| Target::new(before, pool, &spread, pg, before.upmapped(was, pg, old.raw(pg)));
+        let mut targets: Vec<Target> = was.pgs().filter(|pg| pg.seed < pool.pg_num).map(unmoved).collect();
+        shares::hand_over(&new, pool, &spread, arriving, &mut targets);
+        for Target { pg, osds: held, is_settled } in targets {
             // An earlier pin may hold a set that the rule no longer allows.
             let is_broken = || !spread.allows(&held) && former.as_ref().is_some_and(|former| former.allows(&held));
             if held != new.map().upmapped(pool, pg, new.raw(pg)) || is_broken() {
                 remove_upmaps(draft, pg)?;
-                moved.push((pg, held));
+                moved.push((pg, held, is_settled));
             }
         }
         spreads.insert(pool.id, spread);
     }
     new.follow(&preview(draft.map())?);
     let (mut remapper, mut whole_sets) = (Remapper::new(&new), Vec::new());
-    for (pg, held) in moved {
+    for (pg, held, is_settled) in moved {
         let (pool, raw) = (&new.map().pools[&pg.pool], new.raw(pg));
         // An OSD that still serves the PG has its data, so a move that is under way may as well be cancelled.
         let serving = before.pg_temp_of(pg).unwrap_or_default();
         let stays = |position: usize, osd: &Option<OsdId>| {
             let serves =
                 |osd| if pool.kind.shifts() { serving.contains(&osd) } else { serving.get(position) == Some(&osd) };
-            osd.is_some_and(|osd| arriving.contains(&osd) || serves(osd))
+            osd.is_some_and(|osd| (!is_settled && arriving.contains(&osd)) || serves(osd))
         };
         let is_replaceable = |position, from: &Option<OsdId>, wanted| {
             !stays(position, from) && if pool.kind.shifts() { !held.contains(from) } else { position == wanted }
@@ -94,15 +99,8 @@ fn bring_one_back(
     })
 }
 
-/// The OSDs that must receive data when these join a root: all that share a bucket directly below the root with them.
-/// An old OSD there gives data to the new ones, and would stay too empty unless it also took some from outside.
-pub(crate) fn receivers(crush: &CrushMap, new: &BTreeSet<OsdId>) -> BTreeSet<OsdId> {
-    let tops: BTreeSet<i32> = new.iter().filter_map(|osd| ancestors(crush, *osd).into_iter().nth_back(1)).collect();
-    tops.into_iter().flat_map(|top| osds_below(crush, top)).collect()
-}
-
-/// Lets only their [`receivers`] get data, if the draft boots OSDs for the first time below a rack or another such
-/// bucket. CRUSH alone would also move data between the other racks.
+/// Lets only the new OSDs get data, if the draft boots OSDs for the first time below a rack or another such bucket.
+/// CRUSH alone would also move data between the old ones.
 pub(crate) fn plan_new_osds(draft: &mut Draft) -> Result<()> {
     let (base, map) = (Arc::clone(draft.base()), draft.map());
     if Arc::ptr_eq(&base.crush, &map.crush) || !base.daemons_support(Release::SEVENTH) {
@@ -120,8 +118,7 @@ pub(crate) fn plan_new_osds(draft: &mut Draft) -> Result<()> {
         crush.reweight(device_of(*osd), 0).map_err(from_crush)?;
     }
     before.crush = Arc::new(crush);
-    let receivers = receivers(&map.crush, &arriving);
-    keep_placement(draft, &before, &receivers).map(drop)
+    keep_placement(draft, &before, &arriving).map(drop)
 }
 
 fn remove_upmaps(draft: &mut Draft, pg: PgId) -> Result<()> {

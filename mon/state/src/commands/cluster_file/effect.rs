@@ -125,13 +125,14 @@ impl Effect {
     }
 
     /// The labels and lines of plain output.
-    pub fn rows(&self) -> Vec<(&'static str, String)> {
+    pub fn rows(&self, awaits_hosts: bool) -> Vec<(&'static str, String)> {
         let volume = |volume: Volume| format!("{} in {} PG replicas", format_size(volume.bytes), volume.copies);
         let moves = match self.moved.copies {
             0 => "no data".to_owned(),
             _ => format!("{}; the minimum is {}", volume(self.moved), volume(self.minimum)),
         };
-        let mut rows = vec![("moves", moves)];
+        let later = if awaits_hosts { "; each host that joins later then receives its share" } else { "" };
+        let mut rows = vec![("moves", moves + later)];
         rows.extend(self.fullest.iter().map(|Fill { osd, permille }| {
             let answer = if self.fits { "yes" } else { "NO" };
             ("fits", format!("{answer}; the fullest OSD that gains data, osd.{osd}, ends at {} %", permille / 10))

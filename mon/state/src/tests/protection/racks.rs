@@ -157,23 +157,40 @@ fn naming_racks_moves_nothing_and_the_goal_moves_only_surplus_replicas() {
 }
 
 #[test]
-fn new_hosts_receive_their_share_and_data_moves_only_into_their_rack() {
+fn new_hosts_receive_their_share_from_all_and_nothing_else_moves() {
     let mut fleet = three_racks();
-    for (rack, new_hosts) in [("r3", 9..12), ("r0", 12..13)] {
-        let (before, first_new) = (members(&fleet, "p"), OsdId(2 * new_hosts.start));
+    fleet.run("osd erasure-code-profile set wide k=4 m=2");
+    fleet.run("osd pool create e 128 128 erasure wide --autoscale-mode off");
+    fleet.run("osd pool create by_host 128 128 replicated replicated_rule --autoscale-mode off");
+    let pools = ["p", "e", "by_host"];
+    // While there are three racks, a host shares the one replica of `p` in its rack.
+    for (rack, new_hosts, parts_of_p) in [("r0", 9..10, 12), ("r3", 10..13, 13), ("r1", 13..14, 14)] {
+        let (before, first_new) = (pools.map(|pool| up_sets(&fleet, pool)), OsdId(2 * new_hosts.start));
         for host in new_hosts.clone() {
             fleet.run(&format!("osd crush add-host h{host} rack={rack} --create-location"));
             fleet.add_host(&format!("h{host}"), &[1, 1], 100 * GIB);
         }
-        let after = members(&fleet, "p");
-        let receivers: Vec<&OsdId> = after.iter().zip(&before).flat_map(|(new, old)| new.difference(old)).collect();
-        let crush = &fleet.rig.map().crush;
-        let is_inside = |osd: &&OsdId| crush.subtree_contains(crush.item_by_name(rack).unwrap(), osd.0.cast_signed());
-        assert!(receivers.iter().all(is_inside), "{receivers:?}");
-        let share = 3 * 128 * new_hosts.len() / new_hosts.end as usize;
-        let received = receivers.iter().filter(|osd| ***osd >= first_new).count();
-        // The draws of so few PGs scatter by the square root of their number.
-        assert!(received.abs_diff(share) <= 2 * share.isqrt(), "{received} of {share}");
+        for (pool, before) in pools.into_iter().zip(before) {
+            let after = up_sets(&fleet, pool);
+            let has_data = |old: &[Option<OsdId>], position: usize, osd: &Option<OsdId>| {
+                if pool == "e" { old[position] == *osd } else { old.contains(osd) }
+            };
+            let mut receivers = Vec::new();
+            for (new, old) in after.iter().zip(&before) {
+                let moved = new.iter().enumerate().filter(|(position, osd)| !has_data(old, *position, osd));
+                receivers.extend(moved.map(|(_, osd)| osd.unwrap()));
+            }
+            assert!(receivers.iter().all(|osd| *osd >= first_new), "{pool} in {rack}: {receivers:?}");
+            let parts = if pool == "p" { parts_of_p } else { new_hosts.end as usize };
+            let minimum = before.concat().len() * new_hosts.len() / parts;
+            let percent = 100 * receivers.len() / minimum;
+            assert!((60..=115).contains(&percent), "{pool} in {rack}: {} for {minimum}", receivers.len());
+
+            let count = |sets: &[Vec<Option<OsdId>>], osd| sets.iter().filter(|set| set.contains(&Some(osd))).count();
+            let emptiest = |sets: &[Vec<Option<OsdId>>]| (0..first_new.0).map(|osd| count(sets, OsdId(osd))).min();
+            let even = before.concat().len() / (2 * parts);
+            assert!(emptiest(&after) >= emptiest(&before).min(Some(even - 1)), "{pool} in {rack}: an OSD is too empty");
+        }
         assert_one_replica_in_each_rack(&fleet, "p");
     }
 }
