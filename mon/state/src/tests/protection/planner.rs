@@ -339,6 +339,45 @@ fn no_goal_is_undone_every_move_fits_and_the_map_settles() {
     });
 }
 
+#[test]
+fn two_hosts_and_a_tie_breaker_get_one_replica_each_in_any_order_and_only_if_it_fits() {
+    for_each_seed(0..count(6, 500), |seed| {
+        let mut random = SeededRandom::new(seed);
+        let mut pick = |count: usize| usize::try_from(random.below(count as u64)).unwrap();
+        let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1, 2, 3], &[1, 1, 1][pick(3)..]) };
+        fleet.run("osd pool set p pg_autoscale_mode off");
+        let mut steps = vec!["host", "tie-breaker", "goal", "election", "lost report", "capacity"];
+        while !steps.is_empty() {
+            let bytes = [GIB, 3 * GIB, 100 * GIB, 100 * GIB][pick(4)];
+            match steps.swap_remove(pick(steps.len())) {
+                "host" => fleet.add_host("b", &[1, 1, 1][pick(3)..], bytes),
+                "tie-breaker" => fleet.add_diskless_host(&json!(["mon"])),
+                "goal" => check_step(&mut fleet, |fleet| _ = fleet.run("protection set host")),
+                "election" => fleet.rig.elect(),
+                "lost report" => {
+                    fleet.lose_report();
+                    let size = fleet.rig.map().pools[&PoolId(1)].size;
+                    (0..pick(20)).for_each(|_| tick_and_check(&mut fleet));
+                    assert_eq!(fleet.rig.map().pools[&PoolId(1)].size, size, "the size changes without statistics");
+                    fleet.unclean.clear();
+                }
+                _ => fleet.capacities[0] = bytes,
+            }
+            (0..pick(20)).for_each(|_| tick_and_check(&mut fleet));
+        }
+        (0..60).for_each(|_| tick_and_check(&mut fleet));
+        let epoch = fleet.rig.map().epoch;
+        let layout = fleet.after_two_steps();
+        assert_eq!(fleet.rig.map().epoch, epoch, "the map does not settle");
+        if fleet.capacities.iter().all(|bytes| *bytes > GIB) {
+            assert_eq!(layout, "2 1 replicated_rule");
+            fleet.add_host("d", &[1], 100 * GIB);
+            (0..60).for_each(|_| tick_and_check(&mut fleet));
+            assert_eq!(fleet.layout("p"), "3 2 replicated_rule");
+        }
+    });
+}
+
 fn tick_and_check(fleet: &mut Fleet) {
     check_step(fleet, Fleet::tick);
 }

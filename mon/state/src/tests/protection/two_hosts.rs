@@ -4,7 +4,7 @@ use super::*;
 
 impl Fleet {
     /// Stores the report of host c, which has no OSD and runs these roles, or automatic ones.
-    fn add_diskless_host(&mut self, roles: &Value) {
+    pub(super) fn add_diskless_host(&mut self, roles: &Value) {
         let status = json!({
             "address": "192.0.2.3:3300", "has_cluster_key": true, "monitor": "c", "reported_ms": self.rig.wall_ms,
             "roles": roles, "daemons": {}, "disks": [{ "path": "/d1", "daemons": ["mon.c"] }],
