@@ -79,6 +79,10 @@ pub(super) fn host(arguments: &Arguments) -> Result<&str> {
     Ok(host)
 }
 
+fn enrollment_of(view: &View<'_>, draft: &Draft, name: &EntityName) -> Result<Option<Enrollment>> {
+    draft.key(view.state, &enrollment_state_key(name)).map(|stored| Enrollment::decode(stored)).transpose()
+}
+
 /// The entities of all hosts, including those that this entry enrolls.
 pub(super) fn all_enrolled(view: &View<'_>, draft: &Draft) -> Result<Vec<Enrolled>> {
     let mut names: BTreeSet<EntityName> =
@@ -87,8 +91,7 @@ pub(super) fn all_enrolled(view: &View<'_>, draft: &Draft) -> Result<Vec<Enrolle
     names.extend(planned.filter_map(|key| key.strip_prefix(reserved::ENROLLMENT_PREFIX)?.parse::<EntityName>().ok()));
     let mut found = Vec::new();
     for name in names {
-        let stored = draft.key(view.state, &enrollment_state_key(&name)).map(|stored| Enrollment::decode(stored));
-        found.extend(stored.transpose()?.map(|stored| (name, stored)));
+        found.extend(enrollment_of(view, draft, &name)?.map(|stored| (name, stored)));
     }
     Ok(found)
 }
@@ -175,7 +178,7 @@ pub(super) fn enroll(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) 
     let entry = known.unwrap_or_else(|| KeyringEntry { key: draft.secrets.source.draw_key(), capabilities });
     entities::put(view, draft, name, &entry)?;
     // A token that rejoins is recorded as the creator, so that `auth rm-host` revokes it.
-    if rejoins || !enrolled(view, draft, host)?.iter().any(|(other, _)| other == name) {
+    if rejoins || enrollment_of(view, draft, name)?.is_none_or(|stored| stored.host != host) {
         let enrollment = Enrollment { host: host.to_owned(), creator: view.asker.clone() };
         let (key, value) = (enrollment_state_key(name), enrollment.encode());
         view::check_room(view, draft, &key, value.len())?;

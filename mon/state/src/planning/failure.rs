@@ -229,14 +229,16 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
         return None;
     }
     let others = || map.osds.iter().filter(|(id, state)| **id != target && state.up);
-    let hosts_there: BTreeSet<&str> = others().map(|(_, state): (_, &OsdState)| state.host.as_str()).collect();
     let hosts_reporting: BTreeSet<&str> = reports.keys().filter_map(host_of).collect();
     // An OSD with a hung device keeps sending beacons, and may have few watchers. Its own report confirms theirs.
     let is_confirmed = memory.symptoms.is_hung(now, target);
     let wanted = if is_confirmed { 1 } else { settings.osd_failure_reporters_min() };
     let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
-    let reporters_enough = reports.len() >= wanted.min(others().count());
-    let hosts_enough = hosts_reporting.len() >= wanted.min(hosts_there.len());
+    // Both counts stop at `wanted`, so that a failed rack does not cost a walk of the map for each of its OSDs.
+    let mut seen = BTreeSet::new();
+    let hosts_there = others().filter(|(_, state): &(_, &OsdState)| seen.insert(state.host.clone()));
+    let reporters_enough = reports.len() >= others().take(wanted).count();
+    let hosts_enough = hosts_reporting.len() >= hosts_there.take(wanted).count();
     (reporters_enough && hosts_enough).then(|| {
         let names: Vec<String> = reports.keys().map(|reporter| format!("osd.{reporter}")).collect();
         (Death::Possible, format!("reported by {}", names.join(", ")))
