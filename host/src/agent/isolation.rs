@@ -7,17 +7,13 @@
 //! 1. The agent probes only while the monitors have marked down all OSDs near it, none of them for a proven death.
 //! 2. Nothing is stored, so the services return with the link, with the loss of the other side, or with a new agent.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::ErrorKind,
-    net::SocketAddr,
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use anyhow::Result;
 use client::{Epoch, PublishedMap};
+use futures::future::{join_all, select_ok};
 use telemetry::clock::boot_clock_now;
-use tokio::{net::TcpStream, task::JoinSet, time::timeout};
+use tokio::{net::TcpStream, time::timeout};
 
 use super::duties::{Agent, SYNC_INTERVAL};
 use crate::{
@@ -32,11 +28,14 @@ use crate::{
 /// The roles that another host must take over. Managers, NFS servers and job workers lose their place by themselves.
 pub(super) const WITHDRAWN_ROLES: [Role; 2] = [Role::S3, Role::Mds];
 
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The probes of one host that must fail in a row, so that a few lost packets withdraw nothing.
-const FAILURES_MIN: u32 = 3;
+/// How long a host has to accept a connection. On a full, slow link, packets wait for seconds and some are lost. It is
+/// shorter than the lifetime of `HOST_CUT_OFF`, which is reported after each probe.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
+/// When the connection attempts of a probe begin. The last leaves the monitors time to mark a crashed OSD down.
+const ATTEMPT_DELAYS: [Duration; 3] = [Duration::ZERO, Duration::from_secs(3), Duration::from_secs(6)];
+const REPORT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The hosts that are probed. In a larger cluster, a partition between two rooms still shows in this many.
-const PROBED_MAX: usize = 256;
+const PROBED_MAX: usize = 128;
 /// The hosts that a report names.
 const NAMED_MAX: usize = 5;
 
@@ -55,40 +54,38 @@ fn is_side_down(map: &PublishedMap, host: &str) -> bool {
     false
 }
 
-/// The address of one OSD on each host that has one up, if `host` has to probe them.
-fn targets(map: &PublishedMap, host: &str) -> BTreeMap<String, SocketAddr> {
+/// The addresses of the OSDs that are up, by host.
+type Targets = BTreeMap<String, Vec<SocketAddr>>;
+
+/// All hosts with such OSDs, if `host` has to probe.
+fn targets(map: &PublishedMap, host: &str) -> Targets {
+    let mut all = Targets::new();
     // The first test spares a healthy cluster the walk of the hierarchy.
-    if map.osds.values().all(|osd| osd.up) || !is_side_down(map, host) {
-        return BTreeMap::new();
+    if map.osds.values().any(|osd| !osd.up) && is_side_down(map, host) {
+        for osd in map.osds.values().filter(|osd| osd.up) {
+            all.entry(osd.host.clone()).or_default().extend(osd.address);
+        }
     }
-    let all: BTreeMap<&String, SocketAddr> =
-        map.osds.values().filter(|osd| osd.up).filter_map(|osd| Some((&osd.host, osd.address?))).collect();
-    let step = all.len().div_ceil(PROBED_MAX).max(1);
-    all.into_iter().step_by(step).map(|(host, address)| (host.clone(), address)).collect()
+    all
 }
 
-/// The hosts from which no reply comes. A refusal is a reply.
-async fn find_silent(targets: BTreeMap<String, SocketAddr>) -> BTreeSet<String> {
-    let probe = |(host, address)| async move {
-        let reply = timeout(PROBE_TIMEOUT, TcpStream::connect::<SocketAddr>(address)).await;
-        let has_replied =
-            reply.is_ok_and(|it| it.err().is_none_or(|error| error.kind() == ErrorKind::ConnectionRefused));
-        (!has_replied).then_some(host)
+/// Whether one of a host's OSDs accepts a connection. A refusal proves no path, because a firewall may have sent it.
+async fn is_reachable(addresses: &[SocketAddr]) -> bool {
+    let attempt = |(delay, address): (Duration, SocketAddr)| async move {
+        platform::pause(delay).await;
+        TcpStream::connect(address).await
     };
-    targets.into_iter().map(probe).collect::<JoinSet<_>>().join_all().await.into_iter().flatten().collect()
+    let attempts = ATTEMPT_DELAYS.into_iter().zip(addresses.iter().copied().cycle()).map(|it| Box::pin(attempt(it)));
+    let attempts = Vec::from_iter(attempts);
+    attempts.is_empty() || matches!(timeout(PROBE_TIMEOUT, select_ok(attempts)).await, Ok(Ok(_)))
 }
 
-/// The failed probes in a row, by host.
-#[derive(Default)]
-struct Failures(BTreeMap<String, u32>);
-
-impl Failures {
-    /// Records a round of probes. Returns the hosts that count as unreachable.
-    fn note(&mut self, silent: BTreeSet<String>) -> Vec<String> {
-        let count = |host: String| (host.clone(), self.0.get(&host).map_or(1, |before| before.saturating_add(1)));
-        self.0 = silent.into_iter().map(count).collect();
-        self.0.iter().filter(|(_, count)| **count >= FAILURES_MIN).map(|(host, _)| host.clone()).collect()
-    }
+/// Probes the hosts, or an even sample of them.
+async fn find_unreachable(targets: &Targets) -> Vec<String> {
+    let sample = Vec::from_iter(targets.iter().step_by(targets.len().div_ceil(PROBED_MAX).max(1)));
+    let probes = Vec::from_iter(sample.iter().map(|(_, addresses)| is_reachable(addresses)));
+    let failed = sample.into_iter().zip(join_all(probes).await).filter(|(_, is_reachable)| !is_reachable);
+    failed.map(|((host, _), _)| host.clone()).collect()
 }
 
 /// Kills the services, because they could finish no request in an orderly stop.
@@ -107,25 +104,30 @@ async fn withdraw(folder: &Folder) -> Result<()> {
 /// It never returns.
 pub(super) async fn withdraw_while_cut_off(agent: &Agent) {
     let mut duty = agent.duty("withdraw from a partition", SYNC_INTERVAL);
-    let (mut failures, mut probed) = (Failures::default(), BTreeMap::new());
+    let mut probed = Targets::new();
     loop {
         duty.tick().await;
         let once = async {
-            let (folder, cluster) = (Folder::snapshot(agent.directory())?, agent.cluster());
+            let folder = Folder::snapshot(agent.directory())?;
             // Without the monitors, the last map stands.
-            if let Some(cluster) = &cluster {
-                probed = targets(&cluster.map(), folder.host_name());
+            let latest = || agent.cluster().map(|cluster| targets(&cluster.map(), folder.host_name()));
+            if let Some(latest) = latest() {
+                probed = latest;
             }
-            let unreachable = failures.note(find_silent(probed.clone()).await);
+            let mut unreachable = find_unreachable(&probed).await;
+            // An OSD that has ended or restarted meanwhile says nothing about the network.
+            if let Some(latest) = latest().filter(|_| !agent.is_cut_off()) {
+                unreachable.retain(|host| latest.get(host) == probed.get(host));
+            }
             let is_cut_off = !unreachable.is_empty();
             let was_cut_off = agent.set_cut_off(is_cut_off);
             if is_cut_off {
                 withdraw(&folder).await?;
             }
-            if let Some(cluster) = cluster.filter(|_| is_cut_off || was_cut_off) {
+            if let Some(cluster) = agent.cluster().filter(|_| is_cut_off || was_cut_off) {
                 let mut names = unreachable[..unreachable.len().min(NAMED_MAX)].join(", ");
                 names += if unreachable.len() > NAMED_MAX { " and others" } else { "" };
-                let cluster = cluster.with_timeouts(None, Some(PROBE_TIMEOUT));
+                let cluster = cluster.with_timeouts(None, Some(REPORT_TIMEOUT));
                 match cluster.report_condition("HOST_CUT_OFF", folder.host_name(), &names).await {
                     // Monitors before release 7 do not have this check.
                     Err(error) if client::is_unknown_message(&error) => {}
@@ -145,24 +147,44 @@ pub(super) async fn withdraw_while_cut_off(agent: &Agent) {
 #[cfg(test)]
 mod tests {
     use map::ClusterMap;
+    use tokio::net::TcpSocket;
 
     use super::*;
 
-    #[test]
-    fn a_host_is_unreachable_after_three_failed_probes_in_a_row() {
-        let mut failures = Failures::default();
-        let rounds = ["a", "a b", "b", "a b", "a b", "a", ""];
-        let found =
-            rounds.map(|silent| failures.note(silent.split_whitespace().map(str::to_owned).collect()).join(" "));
-        assert_eq!(found, ["", "", "", "b", "b", "a", ""]);
+    /// A socket that refuses connections until it listens.
+    fn reserve() -> (TcpSocket, SocketAddr) {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let address = socket.local_addr().unwrap();
+        (socket, address)
     }
 
     #[tokio::test]
-    async fn a_refusal_is_a_reply() {
-        let [open, closed] = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
-        let targets = [("open", &open), ("closed", &closed)].map(|(host, it)| (host.into(), it.local_addr().unwrap()));
-        drop(closed);
-        assert_eq!(find_silent(targets.into()).await, BTreeSet::new());
+    async fn a_host_is_unreachable_only_if_none_of_its_osds_accepts_a_connection_for_seconds() {
+        let [(open, accepts), (late, accepts_later), (_closed, refuses)] = [(); 3].map(|()| reserve());
+        let _open = open.listen(8).unwrap();
+        let hosts = [
+            ("open", vec![accepts]),
+            ("one crashed", vec![refuses, accepts]),
+            ("late", vec![accepts_later]),
+            ("rejected", vec![refuses]),
+        ];
+        let listen_later = async {
+            platform::pause(ATTEMPT_DELAYS[1]).await;
+            late.listen(8).unwrap()
+        };
+        let targets = hosts.map(|(host, addresses)| (host.to_owned(), addresses)).into();
+        assert_eq!(tokio::join!(find_unreachable(&targets), listen_later).0, ["rejected"]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn above_the_limit_the_probed_hosts_are_spread_over_all() {
+        let (_closed, refuses) = reserve();
+        for (hosts, probed) in [(PROBED_MAX, PROBED_MAX), (PROBED_MAX + 1, PROBED_MAX / 2 + 1)] {
+            let targets: Targets = (0..hosts).map(|host| (format!("{host:04}"), vec![refuses])).collect();
+            let unreachable = find_unreachable(&targets).await;
+            assert_eq!((unreachable.len(), unreachable.last()), (probed, targets.keys().next_back()));
+        }
     }
 
     #[tokio::test]
