@@ -155,6 +155,11 @@ def bad_sectors(world: World) -> None:
             repair(world)
         for kept in store.glob("db.salvage-*"):
             shutil.rmtree(kept)
+    # If a compaction meets a bad sector first, the OSD repairs the table and restarts. Any other crash fails the row.
+    for crash_id in (crash["crash_id"] for crash in server.json("crash ls") if crash["entity_name"] == osd):
+        if "the file is repaired" in server.run(f"crash info {crash_id}"):
+            world.say(f"{osd} has restarted after the repair of a table")
+            server.run(f"crash archive {crash_id}")
 
 
 def coded_host(world: World) -> None:
