@@ -28,6 +28,11 @@ impl Unpacked {
         Self::find(tools, "keepalived")
     }
 
+    /// cloud-init. Installing it would enable its services.
+    pub fn cloud_init(tools: &Tools) -> Option<Self> {
+        Self::find(tools, "cloud-init")
+    }
+
     /// containerd, runc and the network plugins. Installing them would start containerd.
     pub fn containerd(tools: &Tools) -> Option<Self> {
         Self::find(tools, "containerd")

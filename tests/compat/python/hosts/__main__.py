@@ -2,12 +2,14 @@
 
 import sys
 
-from . import applications, bad_disks, compose, damaged_files, disks, failover, lost_data, manual
+from . import applications, bad_disks, compose, damaged_files, disks, failover, lost_data, manual, two_hosts
 from .launch import launch
 
 SCENARIOS = {
     "floating-address": failover.floating_address,
     "ipv6": failover.ipv6,
+    "two-hosts-server": two_hosts.from_a_server,
+    "two-hosts-file": two_hosts.from_a_file,
     "nfs-restart": failover.nfs_restart,
     "lost-host": failover.lost_host,
     "damaged-files-sample": damaged_files.sample,

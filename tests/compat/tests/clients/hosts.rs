@@ -66,6 +66,18 @@ fn an_ipv6_address_leaves_a_host_without_a_gateway() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes minutes: ./dev test --long"]
+fn a_server_grows_to_two_hosts_whose_floating_address_follows_a_partition() -> Result<()> {
+    run("two-hosts-server", &[Unpacked::keepalived])
+}
+
+#[test]
+#[ignore = "takes minutes: ./dev test --long"]
+fn two_hosts_from_a_file_keep_serving_when_a_firewall_rejects_their_traffic() -> Result<()> {
+    run("two-hosts-file", &[Unpacked::keepalived, Unpacked::cloud_init])
+}
+
+#[test]
 #[ignore = "waits ten minutes: ./dev test --long"]
 fn roles_move_away_from_a_dead_host() -> Result<()> {
     run("lost-host", &[])
