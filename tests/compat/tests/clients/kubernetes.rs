@@ -73,6 +73,12 @@ fn a_cluster_lives_on_a_real_control_plane() -> Result<()> {
 }
 
 #[test]
+#[ignore = "takes minutes and needs root: ./dev test --long"]
+fn an_upgrade_with_wait_does_not_wait_for_the_mounters() -> Result<()> {
+    scenario("helm_wait.py")?.as_mut().map_or(Ok(()), play)
+}
+
+#[test]
 #[ignore = "needs root: ./dev test --long"]
 fn a_backup_schedule_runs_with_the_role_and_the_proxy_of_the_spec() -> Result<()> {
     scenario("backups.py")?.as_mut().map_or(Ok(()), play)

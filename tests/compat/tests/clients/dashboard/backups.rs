@@ -117,6 +117,7 @@ async fn restore(browser: &Browser, root: &Curl<'_>) -> Result<()> {
     ensure!(root.send("s3", "photos/album/2", &[])? == "second");
     restore_as(browser, "[data-entry='2']", &[("existing", "\u{e015}")], 4, "done").await?;
     ensure!(root.send("s3", "photos/album/2", &[])? == "first");
+    has_text(browser, "#restores [data-restored]", "5 B").await?;
     take_pictures(browser, "backups-files").await?;
     fits_a_phone(browser, "backups-files").await
 }

@@ -110,15 +110,41 @@ fn one_option_serves_https_also_during_later_starts() -> Result<()> {
         )?;
         ensure!(!data.exists());
         let options = ["--tls-cert", "tls.crt", "--tls-key", "tls.key"];
-        let running = Running::start(server(&[&data])?.args(options).current_dir(root)).await?;
-        ensure!(running.said().matches("https://").count() == 2, "{}", running.said());
+        let running =
+            Running::start(server(&[&data])?.args(options).args(["--bucket", "bucket"]).current_dir(root)).await?;
+        ensure!(running.said().matches("https://127.").count() == 2, "{}", running.said());
+        ensure!(running.said().contains("s3_endpoint https://NAME:7480"), "{}", running.said());
+        let condition = r#"{"Bool":{"aws:SecureTransport":"true"},"IpAddress":{"aws:SourceIp":"127.0.0.9"}}"#;
+        let policy = format!(
+            r#"{{"Statement":[{{"Effect":"Allow","Principal":"*","Action":"s3:*","Resource":"arn:aws:s3:::bucket/*","Condition":{condition}}}]}}"#
+        );
+        let curl = "curl -4 -sS --fail-with-body --noproxy '*' --cacert tls.crt";
+        let signed = format!("{curl} --aws-sigv4 aws:amz:us-east-1:s3 --user '{}'", S3::local().credentials);
+        let headers = "-H 'Content-Type: application/json' -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD'";
+        shell(&format!("{signed} {headers} -X PUT --data '{policy}' 'https://localhost:7480/bucket?policy='"))?;
         running.stop()?;
 
         let lock = block_start(&data)?;
         let running = Running::spawn(&mut server(&[&data])?)?;
         eventually("the port is open", || replies("https://localhost:7480/-/health", 503)).await?;
+        let upload = format!("{curl} --interface 127.0.0.9 -H Expect: -T");
+        shell(&format!(
+            "head -c 3M /dev/urandom >large; {upload} tls.crt -m 1 https://localhost:7480/bucket/left; test $? = 28"
+        ))?;
+        // On a slow machine, the start outlasts the wait. Only a refusal after the whole wait is repeated.
+        let waiting = format!(
+            "cd '{}'; while t=$(date +%s); ! {upload} large https://localhost:7480/bucket/waited; \
+             do test $(($(date +%s) - t)) -ge 14 || exit 1; done",
+            root.display()
+        );
+        let client = thread::spawn(move || run(&waiting));
+        wait_for_connections(1).await?;
         drop(lock);
+        client.join().map_err(|_| anyhow!("the client has panicked"))??;
         let running = running.wait_until_it_says("is ready").await?;
+        shell(&format!("{curl} --interface 127.0.0.9 https://localhost:7480/bucket/waited | cmp - large"))?;
+        let buckets = ika(&data, "s3 bucket ls")?;
+        ensure!(buckets[0]["usage"]["num_objects"] == 1, "the abandoned upload was stored: {buckets}");
         replies("https://localhost:7480/-/health", 200)?;
         eventually("the dashboard is active", || replies("https://localhost:8080/", 200)).await?;
         running.stop()?;
@@ -126,6 +152,35 @@ fn one_option_serves_https_also_during_later_starts() -> Result<()> {
         let running = Running::start(server(&[&data])?.args(["--tls-cert", "none"])).await?;
         replies("http://localhost:7480/-/health", 200)?;
         replies("http://localhost:8080/", 200)?;
+        running.stop()
+    })
+}
+
+#[test]
+fn the_port_opens_early_with_a_floating_address_and_follows_its_removal() -> Result<()> {
+    in_own_network("early_requests::the_port_opens_early_with_a_floating_address_and_follows_its_removal", async {
+        let directory = temporary_folder()?;
+        let data = directory.path().join("data");
+        let _processes = Processes { folder: data.clone() };
+        let start = || Running::spawn(server(&[&data])?.args(["--listen", "127.0.0.1"]));
+        start()?.wait_until_it_says("is ready").await?.stop()?;
+        // The cluster has no such setting, as if another host had removed it meanwhile.
+        let file = data.join("ika.toml");
+        let text = std::fs::read_to_string(&file)?;
+        let setting = "[local.managed]\nfloating_address = { address = \"192.0.2.100\", router_id = 100 }\n";
+        ensure!(text.contains("[local.managed]\n"), "the table has another name");
+        std::fs::write(&file, text.replace("[local.managed]\n", setting))?;
+
+        let lock = block_start(&data)?;
+        let running = start()?;
+        eventually("the port is open on all addresses", || Ok(TcpStream::connect("127.0.0.9:7480").map(drop)?)).await?;
+        drop(lock);
+        let running = running.wait_until_it_says("is ready").await?;
+        eventually("the gateway has its own address again", || {
+            ensure!(TcpStream::connect("127.0.0.9:7480").is_err() && reply_to("GET /-/health")?.contains("200 OK"));
+            Ok(())
+        })
+        .await?;
         running.stop()
     })
 }

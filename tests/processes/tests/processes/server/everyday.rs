@@ -33,6 +33,7 @@ fn check_public_bucket(root: &Path) -> Result<()> {
         let curl = format!("curl -s --noproxy '*' -o /dev/null -w '%{{http_code}}' http://localhost:7480/{path}");
         bash(root, &format!("for _ in $(seq 300); do [[ $({curl}) == {wanted} ]] && exit; sleep 0.2; done; false"))
     };
+    ensure!(bash(root, "ika s3 bucket public bucket --prefix /site 2>&1")?.contains("omit the slash"));
     bash(root, "ika s3 bucket public bucket --prefix site/")?;
     becomes("bucket/site/page", "200")?;
     ensure!(
@@ -68,7 +69,15 @@ async fn check_completion(root: &Path) -> Result<()> {
         })
         .await?;
     }
-    Ok(())
+    // Zsh and fish get all candidates from the program.
+    let offers = |words: &str| bash(root, &format!("ika --complete-word {words}"));
+    ensure!(offers("s3 bucket pu")?.starts_with("public\t"));
+    eventually("the name is offered", || {
+        let found = offers("s3 bucket public ''")?;
+        ensure!(found == "bucket\t\n", "{found}");
+        Ok(())
+    })
+    .await
 }
 
 #[test]
@@ -99,6 +108,7 @@ fn a_bucket_is_published_measured_completed_and_read_from_its_backup() -> Result
         bash(root, "ika backup create safe bucket:bucket && ika backup get safe bucket:bucket site/page page")?;
         ensure!(fs::read(root.join("page"))? == b"site/page");
         is_refused(root, "ika backup get safe bucket:bucket large page", "page exists")?;
+        is_refused(root, "ika backup get safe bucket:bucket large -", "expected the name of a new file")?;
         is_refused(root, "ika backup get safe bucket:bucket site/ new", "expected one file or object")?;
         is_refused(root, "ika backup get safe bucket:bucket absent new", "the backup has no `absent`")?;
         running.stop()?;
@@ -167,10 +177,18 @@ fn only_a_confirmed_command_deletes_the_data_of_a_whole_stopped_server() -> Resu
         for options in [&["--uninstall", "--delete-data"][..], &["--delete-data", "--yes-i-really-mean-it"]] {
             ensure!(server(&[&first, &second])?.args(options).output()?.status.code() == Some(2), "{options:?}");
         }
-        fs::write(first.join("thesis.txt"), "")?;
+        let names = "thesis.txt mon.c osd.7 osd-notes/a mon.d/a nfs.conf client.pem client.ada.keyring ceph.conf \
+                     backups/config backups/monitors.txt log/web.log etc/hosts";
+        let own: Vec<_> = names.split_whitespace().flat_map(|name| [first.join(name), second.join(name)]).collect();
+        for path in &own {
+            fs::create_dir_all(path.with_file_name("")).and_then(|()| fs::write(path, "mine"))?;
+        }
         let said = String::from_utf8(stdout(delete(&[&second, &first])?.output()?)?)?;
-        ensure!(said.matches("Kept ").count() == 1 && said.contains("thesis.txt"), "{said}");
-        fs::remove_file(first.join("thesis.txt"))?;
+        ensure!(said.contains("thesis.txt") && said.contains("backups/config"), "{said}");
+        for path in &own {
+            fs::remove_file(path).with_context(|| format!("{} was deleted", path.display()))?;
+        }
+        bash(directory.path(), "rmdir {first,second}/{osd-notes,mon.d,backups,log,etc}")?;
         refuses(&mut delete(&[&first, &second])?, "holds no server")?;
         run(&format!("rmdir '{}' '{}'", first.display(), second.display()))
     })
