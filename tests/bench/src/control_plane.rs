@@ -20,7 +20,7 @@ use telemetry::{
 };
 use tests_daemons::TestCluster;
 use tokio::{sync::watch, task::JoinSet};
-use types::{BootNonce, Epoch, LogVersion, OsdId, OsdUuid, StoreUsage, Time, Uuid};
+use types::{BootNonce, Epoch, ErrorKind, LogVersion, OsdId, OsdUuid, StoreUsage, Time, Uuid};
 use wire::{
     CommandId, CommandRequest, ControlMessage, ControlReply, ControlRequest, FailureEvidence, IoCounters, MessageReply,
     OsdBoot, OsdFailure, OsdStatistics, PgSpace, PgStateFlags, PgStatistics, RecordRequest, SpaceReport,
@@ -88,7 +88,7 @@ fn place(mapping: &Mapping) -> Placed {
 }
 
 async fn follow_maps(operator: Cluster, placed: watch::Sender<Placed>) -> Result<()> {
-    let mut mapping = Mapping::of(&operator.map());
+    let mut mapping = Mapping::of(&Arc::clone(&placed.borrow().0));
     loop {
         let next = operator.wait_for(|map| map.epoch != mapping.map().epoch()).await?;
         tokio::task::block_in_place(|| {
@@ -110,6 +110,19 @@ async fn call(monitors: &ControlClient, request: ControlRequest) -> Result<Contr
     }
 }
 
+/// Repeats a request while the monitors are busy, as a daemon does.
+async fn call_until_done(monitors: &ControlClient, request: ControlRequest) -> Result<()> {
+    let deadline = boot_clock_now() + WAIT_MAX;
+    while let Err(error) = call(monitors, request.clone()).await {
+        let kind = error.downcast_ref::<types::Error>().map(|error| error.kind);
+        if kind != Some(ErrorKind::Retry) || boot_clock_now() >= deadline {
+            return Err(error);
+        }
+        pause(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
 async fn enroll(operator: &Cluster, config: &Config, entity: &str, host: u32) -> Result<ControlClient> {
     let reply = command(operator, &format!("auth enroll {entity} host{host}")).await?;
     let credential = Credential::Entity(reply[0]["key"].as_str().context("the reply has no key")?.parse()?);
@@ -124,7 +137,7 @@ fn host_of(osd: OsdId) -> u32 {
 async fn boot(monitors: &ControlClient, osd: OsdId) -> Result<()> {
     let mut bits = [1; 16];
     bits[12..].copy_from_slice(&osd.0.to_be_bytes());
-    call(
+    call_until_done(
         monitors,
         ControlRequest::Boot(OsdBoot {
             osd,
@@ -138,7 +151,6 @@ async fn boot(monitors: &ControlClient, osd: OsdId) -> Result<()> {
         }),
     )
     .await
-    .map(drop)
 }
 
 /// A beacon each second, and statistics every other second. Like an OSD, it leaves a failed request to the next one.
@@ -171,10 +183,6 @@ async fn run_osd(monitors: ControlClient, osd: OsdId, placed: watch::Receiver<Pl
             let Some(manager) = map.managers.active.as_ref().filter(|_| is_due) else { continue };
             reported = epoch;
             let (pgs, space) = by_osd.get(&osd).cloned().unwrap_or_default();
-            let created: Vec<_> = pgs.iter().map(|row| row.pg).filter(|pg| map.creating_pgs.contains(pg)).collect();
-            if !created.is_empty() {
-                drop(call(&monitors, ControlRequest::PgCreated { pgs: created }).await);
-            }
             let own = OsdStatistics {
                 osd,
                 usage,
@@ -280,30 +288,24 @@ pub(crate) async fn run(Arguments { hosts, seconds, pace }: Arguments) -> Result
         "osd pool rm test test --yes-i-really-really-mean-it",
         "osd purge 0 --yes-i-really-mean-it",
         "balancer off",
+        // The stand-ins are silent during the setup, whose epochs would otherwise go to each of them.
+        "osd set nodown",
     ] {
         command(operator, line).await?;
     }
 
-    let (sender, placed) = watch::channel(place(&Mapping::of(&operator.map())));
-    // The stand-ins of the first rack, which fails, and all others.
-    let (mut doomed, mut tasks, mut osds) = (JoinSet::new(), JoinSet::new(), Vec::new());
-    tasks.spawn(follow_maps(operator.clone(), sender));
-    let start = async |osd: OsdId| {
-        let monitors = enroll(operator, config, &format!("osd.{osd}"), host_of(osd)).await?;
-        boot(&monitors, osd).await.map(|()| (osd, monitors))
-    };
-    let mut started = stream::iter(0..hosts * OSDS_PER_HOST).map(OsdId).map(start).buffered(COMMANDS_AT_ONCE);
-    while let Some((osd, monitors)) = started.try_next().await? {
-        let host = host_of(osd);
-        let owner = if host.is_multiple_of(RACKS) { &mut doomed } else { &mut tasks };
-        owner.spawn(run_osd(monitors.clone(), osd, placed.clone(), pace));
-        if osd.0.is_multiple_of(OSDS_PER_HOST) {
-            let entity = format!("client.host.host{host}");
-            let (operator, config) = (operator.clone(), config.clone());
-            owner.spawn(async move { run_agent(enroll(&operator, &config, &entity, host).await?, host).await });
-        }
-        osds.push((osd, monitors));
+    let enroll_osd =
+        async |osd| enroll(operator, config, &format!("osd.{osd}"), host_of(osd)).await.map(|client| (osd, client));
+    let mut osds = Vec::new();
+    // The monitors' limit of keys grows with the OSDs that have booted.
+    for ids in Vec::from_iter((0..hosts * OSDS_PER_HOST).map(OsdId)).chunks(REQUESTS_AT_ONCE) {
+        let enrollments = stream::iter(ids.iter().copied()).map(enroll_osd).buffered(COMMANDS_AT_ONCE);
+        let new: Vec<_> = enrollments.try_collect().await?;
+        futures::future::try_join_all(new.iter().map(|(osd, monitors)| boot(monitors, *osd))).await?;
+        osds.extend(new);
     }
+    let enroll_agent = async |host| enroll(operator, config, &format!("client.host.host{host}"), host).await;
+    let agents: Vec<_> = stream::iter(0..hosts).map(enroll_agent).buffered(COMMANDS_AT_ONCE).try_collect().await?;
     for rack in 0..RACKS {
         command(operator, &format!("osd crush add-bucket rack{rack} rack root=default")).await?;
     }
@@ -316,8 +318,30 @@ pub(crate) async fn run(Arguments { hosts, seconds, pace }: Arguments) -> Result
         let line = format!("osd pool create pool{pool} {} --rule racks --size 3 --autoscale_mode off", pgs / pools);
         command(operator, &line).await?;
     }
+
+    let (_, by_osd) = Arc::unwrap_or_clone(place(&Mapping::of(&operator.refresh_map().await?)));
+    let create = async |(osd, monitors): &(OsdId, ControlClient)| {
+        let pgs = by_osd.get(osd).into_iter().flat_map(|(pgs, _)| pgs).map(|row| row.pg).collect();
+        call_until_done(monitors, ControlRequest::PgCreated { pgs }).await
+    };
+    stream::iter(&osds).map(create).buffer_unordered(REQUESTS_AT_ONCE).try_collect::<Vec<_>>().await?;
+
+    let (sender, placed) = watch::channel(place(&Mapping::of(&operator.refresh_map().await?)));
+    eprintln!("starting the stand-ins");
+    // The stand-ins of the first rack, which fails, and all others.
+    let (mut doomed, mut tasks) = (JoinSet::new(), JoinSet::new());
+    tasks.spawn(follow_maps(operator.clone(), sender));
+    for ((host, agent), own) in (0..hosts).zip(agents).zip(osds.chunks(OSDS_PER_HOST as usize)) {
+        let owner = if host.is_multiple_of(RACKS) { &mut doomed } else { &mut tasks };
+        owner.spawn(run_agent(agent, host));
+        for (osd, monitors) in own {
+            owner.spawn(run_osd(monitors.clone(), *osd, placed.clone(), pace));
+        }
+        // This spreads the handshakes with the manager.
+        pause(Duration::from_millis(20)).await;
+    }
     wait_for_verdict(operator, "keeps_serving").await?;
-    tokio::time::timeout(WAIT_MAX, operator.wait_for(|map| map.creating_pgs.is_empty())).await??;
+    command(operator, "osd unset nodown").await?;
 
     println!("{hosts} hosts, {} OSDs, {pgs} PGs", osds.len());
     let leader = command(operator, "mon stat").await?["leader"].take();
@@ -336,8 +360,11 @@ pub(crate) async fn run(Arguments { hosts, seconds, pace }: Arguments) -> Result
     let report = async |(target, reporter): (OsdId, u32)| {
         let (reporter, monitors) = &osds[reporter as usize % osds.len()];
         let evidence = FailureEvidence::Silent(Duration::from_secs(30));
-        call(monitors, ControlRequest::Failure(OsdFailure { reporter: *reporter, target, nonce: NONCE, evidence }))
-            .await
+        call_until_done(
+            monitors,
+            ControlRequest::Failure(OsdFailure { reporter: *reporter, target, nonce: NONCE, evidence }),
+        )
+        .await
     };
     stream::iter(reports).map(report).buffer_unordered(REQUESTS_AT_ONCE).try_collect::<Vec<_>>().await?;
     let is_published = operator.wait_for(|map| lost.iter().all(|(osd, _)| !map.is_up(*osd)));
