@@ -7,6 +7,14 @@
 //! The command reads all bucket indexes and image headers, and all directories of the volumes on an affected pool. It
 //! lists damage that `ika pg repair` can fix, but no unfinished multipart uploads. A PG with more than 1,000 unfound
 //! objects counts as a whole.
+//!
+//! A replaced or deleted object leaves the list within a minute. In a very busy PG, or with `noscrub`, that takes a
+//! deep scrub.
+//!
+//! The JSON has `causes`, `keys`, `images`, `files` and `not_searched`. An entry of `keys` without a key means the
+//! bucket's index, and one without a bucket means the users and the list of buckets. `images` includes the clones that
+//! inherit a range, and `files` the paths in snapshots. An entry with `metadata` may be affected as a whole. With
+//! `--forget-lost`, the keys are `accepted_pgs` and `objects_with_lost_omap`.
 
 pub(crate) mod causes;
 mod files;

@@ -1,6 +1,13 @@
 //! Ceph's client configuration: options from files, the environment, command-line arguments and `rados_conf_set`.
 //!
 //! The C libraries and `ika rbd` share this module. It is not part of the library's stable interface.
+//!
+//! Each of these sources overrides the earlier ones, whatever the order of the calls: the file's sections `[global]`,
+//! `[client]` and `[client.ID]`; `CEPH_KEYRING` and `CEPH_ARGS`; `rados_conf_parse_argv`; `rados_conf_set`. `--id` or
+//! `--name` in `CEPH_ARGS` applies if the program names no user.
+//!
+//! An unknown name in a file is skipped. Unlike Ceph, the library refuses a file with an invalid value for an option
+//! that it applies.
 
 mod arguments;
 mod features;

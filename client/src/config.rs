@@ -16,6 +16,9 @@
 //! ```
 //!
 //! Unknown fields are ignored, so other tools can keep their own settings in the file.
+//!
+//! Commands warn of an unknown field on standard error, and daemons in their log. The libraries do not warn, and the
+//! fields inside a table are not checked.
 
 use std::{
     env, fmt,

@@ -1,4 +1,6 @@
 //! The switch and the counters of direct reads (decision 0490).
+//!
+//! `IKA_NO_DIRECT_READS=true` in a client's environment turns off the reads from shards and from the nearest replica.
 
 use std::env;
 

@@ -1,4 +1,8 @@
 //! Fencing: taking a resource over from a client that may still be running (docs/internals/fencing.md).
+//!
+//! After a cluster has returned to a snapshot of its machine, monitors of release 7 fence each client that has a later
+//! map. A mount then connects again. Its open files fail with `ESTALE`, and its unfinished calls with `ESTALE` or
+//! `EIO`.
 
 use std::{sync::atomic::Ordering, time::Duration};
 

@@ -1,5 +1,9 @@
 //! Online key rotation and the migration from the cluster key to daemon keys.
 //!
+//! A daemon, a host agent or a gateway stores and commits its pending key by itself. A running client reads its
+//! replaced keyring again. After a rotation of the cluster key, each monitor accepts the old key for up to half a
+//! second more.
+//!
 //! Invariant: a new key is durable in its keyring before the monitors retire the old one, so every step can be interrupted
 //! and repeated.
 

@@ -1,4 +1,6 @@
 //! Reports of earlier crashes, on their way to the monitors while the daemon does its work again.
+//!
+//! Gateways have no data directory, and therefore write no reports.
 
 use std::{
     convert::Infallible,

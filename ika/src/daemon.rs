@@ -1,4 +1,7 @@
 //! What every daemon process needs: a log, an admin socket, a runtime and signal handling. One module per daemon kind.
+//!
+//! With the cluster directory's `ika.toml`, an OSD, a manager or an MDS uses its key in `etc/NAME`. If it has none yet,
+//! it first gets one as `client.admin`, which needs a quorum.
 
 pub mod backup;
 pub mod csi;

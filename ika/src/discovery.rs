@@ -2,6 +2,9 @@
 //!
 //! A server keeps the path of its `ika.toml` in a record, and locks the record while it runs. A crash leaves an unlocked
 //! record, which commands ignore. Only a directory and records that no other user can write are trusted.
+//!
+//! The records are in `$XDG_STATE_HOME/ika/servers` or `~/.local/state/ika/servers`, or in the directory that
+//! `IKA_DISCOVERY` names. If several servers run, no command chooses one.
 
 use std::{
     env,

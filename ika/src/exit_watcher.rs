@@ -2,6 +2,8 @@
 //!
 //! The kernel closes the pipe between both when the OSD's last thread is gone, for whatever reason. That is a proof
 //! (docs/internals/invariants.md#read-lease): nobody has to wait for the dead OSD's leases (`docs/decisions/0130`).
+//!
+//! If the watcher dies too, as when a container is killed, or if the OSD hangs, clients wait for the heartbeat grace.
 
 use std::{
     env, io,

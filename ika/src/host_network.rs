@@ -1,4 +1,7 @@
 //! The network settings of this host: `--listen`, `ika init --cluster-network` and `ika host set-address`.
+//!
+//! A daemon listens on one IP version, and link-local addresses are not supported. Of the addresses of the host's own
+//! name, ika picks one that the host has, and prefers one that is not a loopback address. For `--mon`, it tries all.
 
 use std::{
     net::{IpAddr, SocketAddr, TcpListener},

@@ -1,4 +1,8 @@
 //! `ika up`, `ika join` and `ika down`: options, signals and output.
+//!
+//! In the foreground, SIGTERM or SIGINT stops all daemons of the cluster directory; during the start, it stops only
+//! those that this command has started. SIGHUP is forwarded, so that the daemons reopen their logs and a closed
+//! terminal stops nothing.
 
 use std::{
     collections::BTreeMap,

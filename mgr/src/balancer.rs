@@ -5,6 +5,9 @@
 //!
 //! The balancer pauses while an OSD is down and in, while `pg_num` changes, below release gate 3, and under the flags
 //! `norebalance`, `nobackfill`, `norecover` and `pause`.
+//!
+//! The manager also removes `pg-upmap-items` that break their rule or point to an OSD of CRUSH weight zero, even while
+//! the balancer is off.
 
 use std::{
     convert::Infallible,

@@ -7,6 +7,8 @@
 //! A busy device shares one flush among many commits, so its cost falls while its latency rises. A lightly loaded device
 //! is therefore slow only if it also takes longer than a commit on the others.
 //!
+//! Time that a hypervisor takes from a virtual machine is not a wait for a CPU, and can count against its disks.
+//!
 //! Invariants
 //! 1. Nobody is judged without [`LIKE_MIN`] others of its class at work.
 //! 2. At most the OSDs of the map are remembered.

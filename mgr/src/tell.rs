@@ -2,6 +2,9 @@
 //!
 //! Daemons need no further listener: each keeps one poll open at the active manager. The manager replies to the poll with
 //! a command, and the daemon's next poll carries the result.
+//!
+//! The manager waits four seconds for each daemon. It reaches the gateway `s3.ID` only if that uses the key
+//! `client.s3.ID`.
 
 mod agent;
 

@@ -1,4 +1,6 @@
 //! `ika top`: every OSD samples its client operations for a second, and the manager adds the samples up.
+//!
+//! The row of a bucket counts the operations on its index, not on its data.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,15 @@
 //! Decides whether the salvaged copy of a stopped OSD's database may replace it, and names what is lost (decision 0610).
+//!
+//! With other replicas or shards, the affected PGs are backfilled. Without them, each loss has its cost:
+//!
+//! - The locations of data, or the end of a backing file: reads of those ranges fail.
+//! - Object names: health names the PG, as for a recreated one.
+//! - Omap entries: reads of that omap fail until the service's repair, or until the operator accepts the loss.
+//! - A PG's log, or the OSD's maps: new logs start, and no object is lost.
+//! - A journal record: the writes and deletions from that record on are undone, or their blocks fail. A store that was
+//!   shut down cleanly loses nothing.
+//! - The MANIFEST and its copy: the database is rebuilt from its tables. The rebuild does not notice a table that is
+//!   gone together with its parity, so the entries that this table replaced return.
 
 mod marks;
 pub(crate) mod replicas;

@@ -1,4 +1,6 @@
 //! Conversions of names and data.
+//!
+//! Bytes of a name that are not UTF-8 appear as lone surrogates, as in `os.listdir`. Data is any bytes-like object.
 
 use std::convert::Infallible;
 

@@ -1,4 +1,6 @@
 //! The command-line options of this host's daemons as settings: `--tls-cert` of `ika s3 run` is `s3_tls_cert`.
+//!
+//! These settings are not stored by the monitors, so `config log` and `config reset` do not cover them.
 
 use std::{collections::BTreeMap, path::Path};
 

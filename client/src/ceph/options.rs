@@ -1,4 +1,7 @@
 //! The names, types and defaults of the options.
+//!
+//! An `rbd_*` option that could change a result is accepted only with the value that ika follows, such as format 2
+//! without striping, or `move_to_trash_on_remove = false`. In a file, an unsupported one is skipped with a warning.
 
 use std::time::Duration;
 

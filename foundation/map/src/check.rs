@@ -17,7 +17,7 @@ use crate::{
     placement::{OBJECT_HASH_LINUX, OBJECT_HASH_RJENKINS},
 };
 
-/// Pools in a cluster. The largest known clusters have some hundreds; the bound keeps the whole table walkable.
+/// Pools of a cluster. The largest known clusters have some hundreds.
 pub const POOLS_MAX: usize = 1 << 14;
 
 /// Shards of an erasure-coded pool. Wider codes than Ceph's users have (20 or so) repair too slowly to be of use.

@@ -15,9 +15,9 @@ use std::{collections::BTreeMap, net::SocketAddr};
 pub use types::VolumeId;
 use types::{ClientId, Epoch, Error, PoolId, Result};
 
-/// Maximum number of volumes in a cluster, root volumes included.
+/// Volumes of a cluster, including the root volumes.
 pub const VOLUMES_MAX: usize = 4096;
-/// Maximum number of file systems in a cluster.
+/// File systems of a cluster.
 pub const FILE_SYSTEMS_MAX: usize = 64;
 /// Maximum length of the name of a file system or a subvolume.
 pub const NAME_BYTES_MAX: usize = 128;

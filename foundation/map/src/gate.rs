@@ -1,5 +1,8 @@
 //! The upgrade gate, and the extensions that let the map grow without breaking older readers.
 //!
+//! The daemon gate does not lock out clients. One of release 1 or 2 can still use replicated pools, and the OSDs refuse
+//! it on erasure-coded pools.
+//!
 //! Invariants
 //! 1. A change applies only when `require_osd_release` is at least [`Change::release`], so every daemon can apply it.
 //! 2. An extension is opaque to the encoding. A reader that does not know its name still stores it and computes the same

@@ -4,6 +4,9 @@
 //! `ika host ls` takes an hour to show that. An `ika host ls` from before release 6 also marks a healthy agent as
 //! silent. A client gate of 6 implies the option. A current client that stays connected keeps the disks awake for its
 //! first minute.
+//!
+//! A monitor that is down, a connected client from before release 6, and `ika health --probe` of a gateway with TLS
+//! keep the disks awake for as long as they last.
 
 use crate::{ClusterMap, ConfigTarget};
 

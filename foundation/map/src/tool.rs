@@ -10,6 +10,8 @@
 //! all else that is written passes `check`. `--test-crush` ends after one pass, because another could only say the same;
 //! `--upmap-active` does not say how long it took, because this is a function without a clock; `--test-random` never puts a group on
 //! one OSD twice. `--create-from-conf` is refused: there is no file that lists a cluster's daemons.
+//!
+//! `--health` omits the checks that need more than the map.
 
 mod arguments;
 mod create;

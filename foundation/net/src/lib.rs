@@ -4,6 +4,8 @@
 //! the sessions with their queues and permits, and the control plane's calls and subscriptions (the only place that
 //! knows the RPC library). Does not know: what a message means, who should be connected to whom, maps.
 //!
+//! A change from the mode `secure` back to `crc` affects only new sessions.
+//!
 //! Invariants
 //! 1. Nothing of a peer is believed before it proved a key; wrong cluster, wrong peer or wrong key is
 //!    refused with a reason that both sides log.

@@ -15,7 +15,8 @@ const OPEN_FILES_DEFAULT: u64 = 1024;
 const OTHER_FILES: u64 = 640;
 /// Unauthenticated connections at most, however high the limit is.
 const UNAUTHENTICATED_MAX: u64 = 1024;
-/// Client connections at most, however high the limit is. Each one also holds buffers.
+/// Client connections of an OSD, a monitor or a manager. That many need a hard limit of 32,768 open files
+/// (`ulimit -Hn`, `LimitNOFILE`), and 1,024 files allow 240. Further clients are refused as `busy`, and retry.
 const CLIENTS_MAX: u64 = 16_384;
 
 /// How many connections one listener keeps open. Connections of authenticated daemons are not limited.

@@ -1,4 +1,6 @@
 //! Loads certificates and keys from PEM files, and reloads them when the files change.
+//!
+//! No key file is needed if the certificate's file also contains the key.
 
 use std::{
     path::{Path, PathBuf},

@@ -6,25 +6,26 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ErrorKind {
-    /// Try again later; for a write with a deadline the outcome is unknown.
+    /// Try again later. The outcome of a write is unknown.
     Retry,
-    /// The sender's map is too old or too new; refresh it and compute the target again.
+    /// The sender's map is too old or too new. The library refreshes it and sends the request again, so a program that
+    /// gets this kind has found a bug.
     RefreshMap,
-    /// The request itself is wrong and will never succeed.
+    /// The request can never succeed; change it.
     Invalid,
-    /// The caller lacks the capability.
+    /// The client lacks a capability, or is fenced.
     Denied,
-    /// The named thing does not exist.
+    /// The object, pool or other item does not exist.
     NotFound,
-    /// The named thing exists already, or a compare or assert form did not hold.
+    /// The item already exists, or a guard has failed.
     Exists,
-    /// No space, or over quota.
+    /// The cluster is full, or a quota is reached. Only an operation with `full_try` fails this way; others wait.
     Full,
-    /// Stored bytes failed their checksum and no good copy answered.
+    /// No intact replica could be read; see `ika health detail`.
     Damaged,
-    /// The other side is shutting down or was closed.
+    /// The other side is shutting down or was closed; connect again.
     Closed,
-    /// A broken promise inside ika; a human must look.
+    /// An invariant of ika is broken; report it.
     Internal,
 }
 

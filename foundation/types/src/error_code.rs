@@ -35,46 +35,46 @@ macro_rules! codes {
 }
 
 codes! {
-    /// A comparison of an xattr, an omap value or class state did not hold.
+    /// A comparison of an xattr, an omap value or class state did not hold. Closest errno: `ECANCELED`.
     CompareFailed = "compare_failed", Exists;
-    /// The object's bytes differ from the compared bytes.
+    /// The object's bytes differ from the compared bytes. Closest errno: `EILSEQ`.
     ExtentMismatch = "extent_mismatch", Exists;
-    /// The asserted version is lower than the object's version (librados: `ERANGE`).
+    /// The asserted version is lower than the object's version. Closest errno: `ERANGE`.
     VersionTooOld = "version_too_old", Exists;
-    /// The asserted version is higher than the object's version (librados: `EOVERFLOW`).
+    /// The asserted version is higher than the object's version. Closest errno: `EOVERFLOW`.
     VersionTooNew = "version_too_new", Exists;
-    /// Another client holds a conflicting lock, or the caller does not hold the asserted lock.
+    /// Another client holds a conflicting lock, or the caller does not hold the asserted lock. Closest errno: `EBUSY`.
     LockBusy = "lock_busy", Exists;
-    /// The resource is in use.
+    /// The resource is in use. Closest errno: `EBUSY`.
     Busy = "busy", Exists;
-    /// The container still has entries.
+    /// The container still has entries. Closest errno: `ENOTEMPTY`.
     NotEmpty = "not_empty", Exists;
-    /// The client is fenced by the blocklist.
+    /// The client is fenced by the blocklist. Closest errno: `ESHUTDOWN`.
     Blocklisted = "blocklisted", Denied;
-    /// The pool has reached its quota; the cluster itself has space.
+    /// The pool has reached its quota; the cluster itself has space. Closest errno: `EDQUOT`.
     QuotaExceeded = "quota_exceeded", Full;
-    /// The object exists, but the xattr does not.
+    /// The object exists, but the xattr does not. Closest errno: `ENODATA`.
     NoAttribute = "no_attribute", NotFound;
-    /// The pool does not exist.
+    /// The pool does not exist. Closest errno: `ENOENT`.
     NoPool = "no_pool", NotFound;
-    /// The snapshot was removed or never existed.
+    /// The snapshot was removed or never existed. Closest errno: `ENOENT`.
     NoSnapshot = "no_snapshot", NotFound;
-    /// The class, method or feature is not implemented.
+    /// The class, method or feature is not implemented. Closest errno: `EOPNOTSUPP`.
     Unsupported = "unsupported", Invalid;
-    /// A size or a count exceeds its limit.
+    /// A size or a count exceeds its limit. Closest errno: `EFBIG`.
     TooLarge = "too_large", Invalid;
-    /// A name exceeds its limit.
+    /// A name exceeds its limit. Closest errno: `ENAMETOOLONG`.
     NameTooLong = "name_too_long", Invalid;
-    /// The target is a snapshot or was opened read-only.
+    /// The target is a snapshot or was opened read-only. Closest errno: `EROFS`.
     ReadOnly = "read_only", Invalid;
-    /// The deadline passed; the outcome of a write is unknown.
+    /// The deadline passed; the outcome of a write is unknown. Closest errno: `ETIMEDOUT`.
     TimedOut = "timed_out", Retry;
-    /// The passphrase opens no key of the backup repository.
+    /// The passphrase opens no key of the backup repository. Closest errno: `EACCES`.
     WrongPassphrase = "wrong_passphrase", Denied;
     /// A write was sent again after an outage, and its PG no longer has the result. The write has taken effect once or
-    /// not at all, and will not take effect later.
+    /// not at all, and will not take effect later. Closest errno: `ETIMEDOUT`.
     OutcomeUnknown = "outcome_unknown", Retry;
-    /// The source of a mirror has returned to an earlier state than its peer has.
+    /// The source of a mirror has returned to an earlier state than its peer has. Closest errno: `EEXIST`.
     Diverged = "diverged", Exists;
 }
 

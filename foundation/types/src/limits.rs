@@ -7,8 +7,10 @@ use std::ops::RangeInclusive;
 
 /// Bytes in one object. Recovery moves objects whole at worst; 128 MiB keeps one move under a second on 1 GbE.
 pub const OBJECT_BYTES_MAX: u64 = 128 << 20;
-/// Payload bytes in one operation: those that it brings, those that it answers, and those that it writes, with what class
-/// methods and copied objects add. Four of them fit the default session permit of 128 MiB.
+/// Payload bytes of one operation: in its request, in its reply, and in what it writes, including the effects of class
+/// methods and copied objects.
+///
+/// Four such payloads fit the default session permit of 128 MiB.
 pub const OPERATION_PAYLOAD_BYTES_MAX: usize = 32 << 20;
 /// Sub-operations in one operation. The largest real users (S3 index, block images) send fewer than 20.
 pub const SUB_OPERATIONS_MAX: usize = 64;
@@ -57,24 +59,28 @@ pub const CLASS_NAME_BYTES_MAX: usize = 64;
 pub const CALL_EFFECTS_MAX: usize = 1024;
 /// Bytes that all class methods of one operation may write together: methods are for decisions, not for bulk.
 pub const CALL_EFFECT_BYTES_MAX: usize = 8 << 20;
-/// Bytes that the class methods of one write may answer together. They are remembered with the request, so that a
-/// repeat gets them: 1 KiB for each of the requests remembered are 3 MiB per PG at worst. Ceph's bound is 64 bytes.
+/// Bytes that the class methods of one write may return together.
+///
+/// They are remembered with the request, so that a retry gets them: 1 KiB for each of the requests remembered are 3 MiB
+/// per PG at worst. Ceph's bound is 64 bytes.
 pub const CALL_OUTPUTS_REMEMBERED_BYTES_MAX: usize = 1 << 10;
-/// Watches of one object. They are kept in its info, about 24 bytes each, which fit an attribute's value.
+/// Watches of one object.
+///
+/// They are kept in its info, about 24 bytes each, which fit an attribute's value.
 pub const WATCHERS_PER_OBJECT_MAX: usize = 1500;
-/// Least and most milliseconds that a watcher may be silent. Below, a busy machine loses its watches; above, somebody
-/// who died is waited for by every notification.
+/// The shortest timeout of a watch. With less, a busy machine would lose its watches.
 pub const WATCH_TIMEOUT_MS_MIN: u32 = 1_000;
-/// See [`WATCH_TIMEOUT_MS_MIN`].
+/// The longest timeout of a watch. Every notification waits that long for a watcher that has died.
 pub const WATCH_TIMEOUT_MS_MAX: u32 = 3_600_000;
-/// Milliseconds that a notification may wait for its watchers at most.
+/// The longest time for which a notification waits for its watchers.
 pub const NOTIFY_TIMEOUT_MS_MAX: u32 = 300_000;
 /// Bytes of a notification: it is copied to each watcher.
 pub const NOTIFY_PAYLOAD_BYTES_MAX: usize = 64 << 10;
-/// Bytes that a watcher answers to a notification: those of all watchers fit one reply.
+/// Bytes of a watcher's reply to a notification. The replies of all watchers fit one message.
 pub const NOTIFY_ANSWER_BYTES_MAX: usize = 4 << 10;
-/// Snapshots that a write may be told to preserve, and named snapshots of one pool: they stand in the attribute of each
-/// clone, at most ten bytes each, which fit an attribute's value.
+/// Snapshots that a write can preserve, and named snapshots of one pool.
+///
+/// They stand in the attribute of each clone, at most ten bytes each, which fit an attribute's value.
 pub const SNAPSHOTS_IN_CONTEXT_MAX: usize = 4096;
 /// Bytes in the name of a pool's snapshot.
 pub const SNAPSHOT_NAME_BYTES_MAX: usize = 256;
@@ -85,9 +91,9 @@ pub const CLONES_PAGE_MAX: usize = 100;
 pub const OVERLAP_EXTENTS_MAX: usize = 64;
 /// Placement groups of one pool; Ceph's `mon_max_pool_pg_num`.
 pub const POOL_PG_NUM_MAX: u32 = 65_536;
-/// Highest OSD id plus one. The map holds a dense table of states; 100,000 are 10 MB.
+/// OSDs of a cluster. The map holds a dense table of their states, so this is also the highest id plus one.
 pub const OSD_COUNT_MAX: u32 = 100_000;
-/// Entries in one PG's log. What a replica missed beyond it is found by scanning instead.
+/// Entries in one PG's log. A replica that has missed more is backfilled.
 pub const PG_LOG_ENTRIES_MAX: usize = 2100;
 /// Entries in one PG's log below which nothing is trimmed, so that a short absence recovers by log. What is more is trimmed
 /// at once, with one write: the difference is what that write may cost.

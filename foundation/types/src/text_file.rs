@@ -1,4 +1,6 @@
 //! Decodes text files as editors save them. Every text file that an operator supplies passes through here.
+//!
+//! A file may be UTF-8 with or without a byte-order mark, or UTF-16 with one. Lines may end with LF, CRLF or CR.
 
 use crate::{Error, Result};
 

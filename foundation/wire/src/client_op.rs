@@ -80,19 +80,46 @@ pub struct AllocationHint {
 /// methods fail, unless the operation reads or removes this xattr.
 pub const LOST_OMAP_XATTR: &str = "ika.lost_omap";
 
-/// One step of an operation.
+/// One sub-operation. An operation is a list of them on one object. They run in order, each has its own result, and
+/// either all of them take effect or none does. Unless a sub-operation says otherwise, a read of an absent object fails
+/// with `NotFound`, and a write creates it.
+///
+/// When a sub-operation fails, the operation fails with its error and its index. One that is marked `may_fail` (Ceph:
+/// `FAILOK`) returns `Failed` instead, and the operation continues. In the reply to a retried write, such a result has
+/// only its kind.
+///
+/// Guards, class methods, and reads of the existence, the size and the xattrs see the effects of earlier
+/// sub-operations. A read of data or of the omap is refused with `Invalid` after a sub-operation that changes what it
+/// reads; Ceph returns the old state then. In a comparison, the stored value is the left operand, unlike in Ceph.
+///
+/// On a full cluster, reads and removals run. Watches, the `lock` class and small writes with `use_reserve` run until
+/// the deletion reserve is used up. Other writes wait, or fail with `Full` if they have `full_try`.
+///
+/// An operation on a placement group (PG) has one sub-operation, and goes to the PG's primary. Ceph's operations for
+/// cache tiers and manifests do not exist.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SubOp {
     // Reads
-    /// Bytes of the object; what lies past its end is left out. Answers `Data`.
+    /// Returns the bytes of a range, up to the end of the object. Ceph: `READ`.
+    ///
+    /// The result is `Data`.
     Read(Extent),
-    /// Size and times. Answers `Stat`.
+    /// Returns the size, and the modification time by the writer's clock. Ceph: `STAT`.
+    ///
+    /// The result is `Stat`.
     Stat,
-    /// One attribute. Answers `Data`; `NotFound` when the attribute is not there.
+    /// Returns the value of an xattr, or fails with `no_attribute`. Ceph: `GETXATTR`.
+    ///
+    /// The result is `Data`.
     GetXattr(Vec<u8>),
-    /// All attributes. Answers `Xattrs`.
+    /// Returns all xattrs. Ceph: `GETXATTRS`.
+    ///
+    /// The result is `Xattrs`.
     GetXattrs,
-    /// A page of omap entries: keys greater than `after` that begin with `prefix`. Answers `Omap`.
+    /// Returns a page of the omap entries that follow a key and have a prefix. A page ends at the requested count or at
+    /// 8 MiB, and says whether more entries follow. Ceph: `OMAPGETVALS`.
+    ///
+    /// The result is `Omap`.
     OmapGet {
         /// Only greater keys; empty begins at the first.
         after: Vec<u8>,
@@ -101,11 +128,17 @@ pub enum SubOp {
         /// Most keys, at most `PAGE_KEYS_MAX`.
         keys_max: u32,
     },
-    /// The values of these keys, those that exist. Answers `Omap`.
+    /// Returns the omap entries of those keys that exist. Ceph: `OMAPGETVALSBYKEYS`.
+    ///
+    /// The result is `Omap`.
     OmapGetKeys(Vec<Vec<u8>>),
-    /// The omap header. Answers `Data`.
+    /// Returns the omap header, which is empty if none is set. Ceph: `OMAPGETHEADER`.
+    ///
+    /// The result is `Data`.
     OmapGetHeader,
-    /// A page of omap entries from `begin` (inclusive) to `end` (exclusive; empty is no end). Answers `Omap`.
+    /// Returns a page of the omap entries from a key (inclusive) to another (exclusive; empty means no end).
+    ///
+    /// The result is `Omap`.
     OmapGetRange {
         /// The first key that may be answered.
         begin: Vec<u8>,
@@ -114,7 +147,9 @@ pub enum SubOp {
         /// Most keys, at most `PAGE_KEYS_MAX`.
         keys_max: u32,
     },
-    /// A page of omap keys without their values, chosen as by `OmapGet`. Answers `Omap` with empty values.
+    /// Returns a page of the omap keys that follow a key and have a prefix, without their values. Ceph: `OMAPGETKEYS`.
+    ///
+    /// The result is `Omap` with empty values.
     OmapGetNames {
         /// Only greater keys; empty begins at the first.
         after: Vec<u8>,
@@ -123,11 +158,18 @@ pub enum SubOp {
         /// Most keys, at most `PAGE_KEYS_MAX`.
         keys_max: u32,
     },
-    /// The parts of a range that hold data, and their bytes. Answers `Sparse`.
+    /// Returns the extents of a range that hold data, and their bytes. Ceph: `SPARSE_READ`.
+    ///
+    /// The result is `Sparse`.
     SparseRead(Extent),
-    /// The parts of a range that hold data. Answers `Extents`.
+    /// Returns the extents of a range that hold data, in blocks of 4 KiB. Ceph: `MAPEXT`.
+    ///
+    /// The result is `Extents`.
     MapExtents(Extent),
-    /// A checksum of each chunk of a range. Answers `Data`: the sums one after the other, little-endian.
+    /// Returns one xxHash32, xxHash64 or CRC-32C for each chunk of a range. Fails with `Invalid` if the range exceeds
+    /// the object, or the chunk size does not divide it. Ceph: `CHECKSUM`.
+    ///
+    /// The result is `Data`: the sums one after the other, little-endian.
     Checksum {
         /// Which sum.
         kind: ChecksumKind,
@@ -138,8 +180,10 @@ pub enum SubOp {
         /// Bytes of one chunk, a divisor of the length; zero is one chunk.
         chunk: u32,
     },
-    /// Runs a method of an object class. Whether it may change the object is the method's; the OSD knows. Answers
-    /// `Data`.
+    /// Runs a method of an object class, and returns its output. The method decides whether this is a read or a write.
+    /// Fails with `unsupported` for an unknown method. Ceph: `CALL`.
+    ///
+    /// The result is `Data`.
     Call {
         /// Which class.
         class: String,
@@ -149,18 +193,21 @@ pub enum SubOp {
         input: Bytes,
     },
     // Guards: the operation fails, with this step's index, when one does not hold.
-    /// The object exists.
+    /// Fails with `NotFound` unless the object exists. Ceph: `ASSERT_EXISTS`.
     AssertExists,
-    /// The object's user version is this.
+    /// Fails with `version_too_old` or `version_too_new` unless the object has this user version. Zero means that it
+    /// does not exist. Ceph: `ASSERT_VER`.
     AssertVersion(u64),
-    /// The object's bytes at `offset` are these.
+    /// Fails with `extent_mismatch`, and the offset of the first difference, unless the object has these bytes at this
+    /// offset. Ceph: `CMPEXT`.
     CompareExtent {
         /// Where.
         offset: u64,
         /// What must stand there.
         data: Bytes,
     },
-    /// An attribute compares so with a value; an absent attribute compares as empty.
+    /// Fails with `compare_failed` unless a comparison of an xattr holds in byte order. An absent xattr is empty. Ceph:
+    /// `CMPXATTR`.
     CompareXattr {
         /// Which attribute.
         name: Vec<u8>,
@@ -169,7 +216,8 @@ pub enum SubOp {
         /// With what.
         value: Bytes,
     },
-    /// An attribute that is a decimal number compares so with a number; an absent or empty attribute is zero.
+    /// Fails with `compare_failed` unless a comparison of an xattr holds as a decimal number. An absent or empty xattr
+    /// is zero, and other text fails with `Invalid`. Ceph: `CMPXATTR`.
     CompareXattrNumber {
         /// Which attribute.
         name: Vec<u8>,
@@ -178,7 +226,8 @@ pub enum SubOp {
         /// With what.
         value: u64,
     },
-    /// An omap value compares so with a value; an absent key compares as empty.
+    /// Fails with `compare_failed` unless a comparison of an omap value holds in byte order. An absent key is empty.
+    /// Ceph: `OMAP_CMP`.
     CompareOmap {
         /// Which key.
         key: Vec<u8>,
@@ -188,88 +237,98 @@ pub enum SubOp {
         value: Bytes,
     },
     // Writes
-    /// Makes the object exist; `exclusive` fails with `Exists` when it does.
+    /// Creates the object if it is absent. An exclusive creation fails with `Exists` otherwise. Ceph: `CREATE`.
     Create {
         /// Whether it must be new.
         exclusive: bool,
     },
-    /// Replaces bytes; a gap reads as zeroes.
+    /// Overwrites bytes at an offset. A gap reads as zeros. Ceph: `WRITE`.
     Write {
         /// Where.
         offset: u64,
         /// What.
         data: Bytes,
     },
-    /// Fills a range with repeats of some bytes.
+    /// Fills a range with a pattern, whose length must divide that of the range. Ceph: `WRITESAME`.
     WriteSame {
         /// Which range; its length is a multiple of the data's.
         extent: Extent,
         /// What is repeated.
         data: Bytes,
     },
-    /// The object's bytes become these.
+    /// Replaces all data. Ceph: `WRITEFULL`.
     WriteFull(Bytes),
-    /// Bytes behind the end.
+    /// Adds bytes at the end. Ceph: `APPEND`.
     Append(Bytes),
-    /// A range reads as zeroes; the size stays.
+    /// Zeroes a range without changing the size. In an erasure-coded pool, an operation fails with `too_large` if it
+    /// rewrites over 8 MiB more of a parity shard than it writes; split it then. Ceph: `ZERO`.
     Zero(Extent),
-    /// The size becomes this.
+    /// Shrinks the object, or extends it with zeros. Ceph: `TRUNCATE`.
     Truncate(u64),
-    /// The object is removed; `NotFound` when it does not exist.
+    /// Removes the object, or fails with `NotFound`. Ceph: `DELETE`.
     Remove,
-    /// Sets an attribute.
+    /// Sets an xattr. Its name must not be empty or begin with a zero byte. Ceph: `SETXATTR`.
     SetXattr {
         /// Its name.
         name: Vec<u8>,
         /// Its value.
         value: Bytes,
     },
-    /// Removes an attribute.
+    /// Removes an xattr if it exists. The object must exist. Ceph: `RMXATTR`.
     RemoveXattr(Vec<u8>),
-    /// Removes all attributes of the user.
+    /// Removes all xattrs of the user. The object must exist. Ceph: `RESETXATTRS`.
     ClearXattrs,
-    /// Says how the object is going to be used. Makes it exist; the hint is kept with it and may be ignored.
+    /// Stores a hint of the expected size and use. Its flags affect compression. Ceph: `SETALLOCHINT`.
     SetAllocationHint(AllocationHint),
-    /// Sets omap keys.
+    /// Sets omap entries. An omap as a whole has no limit, but a snapshot clone and a rollback copy all of it. Ceph:
+    /// `OMAPSETVALS`.
     OmapSet(BTreeMap<Vec<u8>, Bytes>),
-    /// Removes omap keys.
+    /// Removes those omap keys that exist. The object must exist. Ceph: `OMAPRMKEYS`.
     OmapRemoveKeys(Vec<Vec<u8>>),
-    /// Removes omap keys from the first (inclusive) to the second (exclusive).
+    /// Removes the omap keys from the first (inclusive) to the second (exclusive). The object must exist. Ceph:
+    /// `OMAPRMKEYRANGE`.
     OmapRemoveRange(Vec<u8>, Vec<u8>),
-    /// Removes all omap keys and the header.
+    /// Removes all omap keys and the header. The object must exist. Ceph: `OMAPCLEAR`.
     OmapClear,
-    /// Sets the omap header.
+    /// Sets the omap header. Ceph: `OMAPSETHEADER`.
     OmapSetHeader(Bytes),
     // Watches
-    /// Registers the caller as one who is told of notifications, or registers it again with another time-out. The
-    /// object must exist.
+    /// Registers the caller for the notifications of an existing object, or changes its timeout. The watch survives a
+    /// change of primary. It ends when the client is blocklisted, or sends no ping for the timeout while the PG serves.
+    /// Ceph: `WATCH`.
     Watch {
         /// Tells watches of one client apart.
         cookie: u64,
         /// Milliseconds without a `WatchPing` after which the watch ends.
         timeout_ms: u32,
     },
-    /// Ends the caller's watch of this number, if there is one.
+    /// Ends the caller's watch if it exists. Ceph: `WATCH` with unwatch.
     Unwatch {
         /// Which watch of the caller's.
         cookie: u64,
     },
-    /// The caller still watches, and is reached by this session. `NotFound` when the watch has ended.
+    /// Renews the watch, and ties it to this session. Fails with `NotFound` if the watch has ended. Ceph: `WATCH` with
+    /// ping or reconnect.
     WatchPing {
         /// Which watch of the caller's.
         cookie: u64,
     },
-    /// Who watches. Answers `Watchers`.
+    /// Returns the client id, the cookie and the timeout of each watch. Ceph: `LIST_WATCHERS`.
+    ///
+    /// The result is `Watchers`.
     ListWatchers,
-    /// Tells everybody who watches, and waits until all have acknowledged it. The only step of its operation. Answers
-    /// `Notified`.
+    /// Notifies all watchers, and returns their replies and the watchers that have missed it. A watcher may receive it
+    /// twice if the primary changes. It must be the only sub-operation. Ceph: `NOTIFY`.
+    ///
+    /// The result is `Notified`.
     Notify {
         /// Milliseconds after which nobody is waited for any more.
         timeout_ms: u32,
         /// What they are told.
         payload: Bytes,
     },
-    /// The caller has heard a notification.
+    /// Acknowledges a notification; a late one is ignored. It cannot be combined with other kinds of sub-operation.
+    /// Ceph: `NOTIFY_ACK`.
     NotifyAcknowledge {
         /// Which notification.
         notify: u64,
@@ -279,11 +338,12 @@ pub enum SubOp {
         payload: Bytes,
     },
     // Snapshots
-    /// The object becomes what it was at this snapshot: its bytes, attributes and omap, or its absence. The first step that
-    /// writes, and beside no `Call`.
+    /// Restores the data, xattrs and omap of a snapshot, or the object's absence. It must be the first write, and
+    /// cannot be combined with `call`. Ceph: `ROLLBACK`.
     Rollback(SnapshotId),
-    /// The object becomes a copy of another one of its pool: bytes, attributes and omap. The primary reads the source, at
-    /// one moment between the operation's beginning and its effect. Beside no `Call`, and once in an operation.
+    /// Replaces the data, xattrs and omap with those of another object of the pool, which the primary reads at one
+    /// moment during the operation. It can name a snapshot and a version of the source. An operation has at most one,
+    /// and not with `call` or `rollback`. Ceph: `COPY_FROM`.
     CopyFrom {
         /// What is copied.
         source: ObjectName,
@@ -292,8 +352,10 @@ pub enum SubOp {
         /// The user version that it must have; `Exists` when it has another.
         version: Option<u64>,
     },
-    /// A page of the object's clones in order, and the object itself behind them. The only step of its operation. Answers
-    /// `Snapshots`.
+    /// Returns a page of the object's clones with their snapshots, and then the head. It must be the only
+    /// sub-operation. Ceph: `LIST_SNAPS`.
+    ///
+    /// The result is `Snapshots`.
     ListSnapshots {
         /// Only clones of greater numbers.
         after: SnapshotId,
@@ -308,7 +370,10 @@ pub enum SubOp {
         cloned_at: LogVersion,
     },
     // On a placement group
-    /// A page of the PG's objects, in object order. Answers `List`.
+    /// Returns a page of the PG's objects, of one namespace or all, and the next cursor. An object that exists
+    /// throughout a listing appears exactly once. Ceph: `PGNLS`.
+    ///
+    /// The result is `List`.
     ListObjects {
         /// Where to begin; `Cursor::Start` is the PG's first object.
         begin: Cursor,
@@ -317,20 +382,31 @@ pub enum SubOp {
         /// Most names, at most `PAGE_KEYS_MAX`.
         objects_max: u32,
     },
-    /// Scrub the PG. Answers `Done` when it is noted; it begins when there is a place for it.
+    /// Requests a scrub, a deep scrub or a repair, which begins once it has its reservations. Ceph: `ceph pg scrub`.
+    ///
+    /// The result is `Done`.
     ScrubPg(ScrubOrder),
-    /// A page of the PG's inconsistent objects. Answers `Inconsistents`.
+    /// Returns a page of the PG's inconsistent objects, with the errors of each replica. Ceph: `SCRUBLS`.
+    ///
+    /// The result is `Inconsistents`.
     ListInconsistent {
         /// How many to skip.
         skip: u32,
         /// Most objects, at most `INCONSISTENT_PAGE_OBJECTS`.
         objects_max: u32,
     },
-    /// Everything that tells where the PG stands. Answers `Data`, a JSON object.
+    /// Returns the PG's state as JSON. Ceph: `ceph pg query`.
+    ///
+    /// The result is `Data`, a JSON object.
     QueryPg,
-    /// Give up the objects of which no copy can be found. Answers `Data`: their number, in decimal digits.
+    /// Reverts or deletes the first unfound object, and returns the number of unfound objects. Fails with `Invalid` if
+    /// an OSD may still have them. Ceph: `ceph pg mark_unfound_lost`.
+    ///
+    /// The result is `Data`: their number, in decimal digits.
     MarkUnfoundLost(UnfoundFate),
-    /// Let the PG's recovery go before that of others, or no longer. Answers `Done`.
+    /// Lets the PG's recovery or backfill go before that of others, or cancels that. Ceph: `ceph pg force-recovery`.
+    ///
+    /// The result is `Done`.
     OrderRecovery(RecoveryOrder),
 }
 

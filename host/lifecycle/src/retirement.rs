@@ -1,5 +1,9 @@
 //! The steps that retire an OSD, with or without a replacement. Each follows from the current state, so an interrupted
 //! retirement continues.
+//!
+//! If too few OSDs remain, the replica count is lowered as far as the operator's goal allows: to two for `disk`, and to
+//! one for `none`. Exit code 4 means that the drain was cancelled or that CRUSH cannot place all replicas without the
+//! OSD, and 6 that the remaining OSDs are too small.
 
 /// An OSD that is in the map and is to be retired.
 #[derive(Debug, Clone, Copy)]

@@ -1,4 +1,9 @@
 //! The order in which outdated daemons restart.
+//!
+//! Each step waits until the quorum and all PGs stay available without its daemons, and afterwards until those serve
+//! again. A daemon that fails to start therefore holds up the upgrade; `ika down --only NAME` lets
+//! `upgrade start --data` continue without it. A host is skipped if its agent is silent for 20 s and its OSDs and
+//! monitors are down.
 
 use std::collections::BTreeMap;
 

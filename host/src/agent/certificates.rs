@@ -1,4 +1,7 @@
 //! Checks the TLS certificates that the options of a host's daemons name: that they load, and their validity period.
+//!
+//! Files that do not load are reported once they have been unchanged for 30 s. If the agent may not read the key, it
+//! checks only the validity period.
 
 use std::{
     fs::{self, File},

@@ -3,6 +3,10 @@
 //! The agent blocks with that directory, so a thread of its own works from the agent's last [`Snapshot`]. A daemon that
 //! the thread starts has its configuration, key, socket and log in [`Folder::standby`].
 //!
+//! A daemon that exits is restarted within about 15 s, and once more when the disk returns. Changes of roles and keys
+//! wait for the disk. After a rotation of the cluster key or of `client.admin`, a command that uses a copy of
+//! `ika.toml` also needs the operator's own copy of the keyring.
+//!
 //! Invariants
 //! 1. The thread touches the cluster directory only through a probe with a deadline.
 //! 2. It stops its daemons once the probe succeeds, and the agent then starts them as usual.

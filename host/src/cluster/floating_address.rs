@@ -1,4 +1,7 @@
 //! The operator's setting of the floating address (decision 0460).
+//!
+//! The address follows the active NFS server. Otherwise it prefers a host that reaches the monitors and runs a gateway
+//! and a manager.
 
 use std::{net::IpAddr, time::Duration};
 

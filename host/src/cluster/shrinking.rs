@@ -1,4 +1,6 @@
 //! Asks the monitors' planner to lower the replica count when a drain leaves fewer OSDs than replicas.
+//!
+//! To check that the data fits, such a drain waits for the manager's statistics, unless the drained host is down.
 
 use std::sync::Arc;
 

@@ -1,6 +1,9 @@
 //! Changes the address of a managed host. A change needs no quorum.
 //!
 //! `ika.toml` is the only file that records the change: every daemon gets its address from there when it starts.
+//!
+//! The change is refused on a clone of a host that still runs, provided that the host has an OSD and the monitors
+//! reply. A host without a monitor cannot take an address that the map still lists for a monitor.
 
 use std::{
     net::{IpAddr, SocketAddr},

@@ -3,6 +3,9 @@
 //! A replacement adds a new OSD and then retires the old one. Retiring drains the OSD, waits until the monitors report
 //! that it is safe to destroy, stops it, and purges it without `--force`. Only then is its store erased. Every step
 //! derives from the cluster map and `ika.toml`, so repeating an interrupted command continues it.
+//!
+//! An OSD whose disk hangs is killed once it is safe to destroy. If its process is stuck in I/O, the command names the
+//! process and the disk that it has not erased. Of an unpartitioned device, only the first MiB is zeroed.
 
 mod list;
 

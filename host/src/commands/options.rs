@@ -1,6 +1,9 @@
 //! Extra command-line options for the daemons of a managed host: the table `[local.options]` of `ika.toml`.
 //!
 //! The options stay on the host, because they name its files and must be known without a quorum.
+//!
+//! `set` keeps the `--tls-*` options of its target, so that HTTPS does not end by accident. Only `--tls-cert`,
+//! `--behind-proxy` and `rm` replace them.
 
 use std::{collections::BTreeMap, ffi::OsString, path::Path};
 

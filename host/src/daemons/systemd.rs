@@ -1,4 +1,6 @@
 //! Runs the daemons of a managed host as systemd units, and installs the units where no package has.
+//!
+//! The agent runs as root. Each daemon runs as the user `ika`, without capabilities and on a read-only file system.
 
 use std::{fs, path::Path, process::Stdio};
 

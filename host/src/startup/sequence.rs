@@ -1,6 +1,8 @@
 //! The order in which every kind of host starts: the monitors, the OSDs, and the agent (decision 0411).
 //!
 //! Each step creates what is missing and starts what is not running. A daemon that fails is only in the report.
+//!
+//! Without a monitor quorum, the OSDs start, but the manager and the gateways do not.
 
 use std::{fs, net::SocketAddr, time::Duration};
 

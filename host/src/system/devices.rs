@@ -1,6 +1,10 @@
 //! Identifies devices by the label in their superblock, because device names can change between boots.
 //!
 //! Each label is read by a child process (`ika store label`) with a timeout, so a disk that hangs blocks nothing else.
+//!
+//! An unpartitioned OSD takes the device at its recorded path, even if that is a clone. Its store then refuses a clone
+//! that lacks a start or a write which the metadata has recorded. If two devices elsewhere have the label, the OSD does
+//! not start until the link `osd.N/block` selects one.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -11,6 +11,8 @@
 //!
 //! The rest is for the other daemons, replication and the buffers of connections. Further requests wait in their
 //! sockets.
+//!
+//! The budget is the RAM as `free` shows it, also in an LXC container, or a lower `MemoryMax=` or `MemoryHigh=`.
 
 use std::{
     fs,

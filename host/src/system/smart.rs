@@ -1,4 +1,8 @@
 //! Reads the SMART data of the disks that OSDs use, with `smartctl` of smartmontools 7 or later.
+//!
+//! The agent reads the devices of OSDs every ten minutes, and the disks below a directory once an hour. A disk is
+//! `failing` if it fails its self-assessment. It gets a `warning` for a failed attribute, a pending sector, an
+//! uncorrected error, many reallocated sectors, wear, or an NVMe temperature outside its limits.
 
 use std::{path::Path, process::Stdio, time::Duration};
 
@@ -10,9 +14,9 @@ use super::tools::path_of;
 
 /// A failing disk may never reply.
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// A few remapped sectors are normal in a disk's life.
+/// Reallocated sectors of a disk that raise no warning. A few are normal in a disk's life.
 const REALLOCATED_MAX: u64 = 100;
-/// The part of a flash disk's rated endurance that leaves time to order another, in percent.
+/// The percentage of a flash disk's rated endurance that raises no warning. The rest leaves time to order another disk.
 const WEAR_MAX: u64 = 94;
 
 /// The bit of an NVMe drive's critical warning that says that it is too hot or too cold.

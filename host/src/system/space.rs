@@ -1,4 +1,6 @@
 //! Free space for the backing files of OSDs.
+//!
+//! On btrfs, ZFS and file systems without `fallocate`, a server leaves 1 to 3 GiB more free than elsewhere.
 
 use std::path::{Path, PathBuf};
 

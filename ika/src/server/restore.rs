@@ -2,6 +2,8 @@
 //!
 //! Files in the cluster directory say whether a restore has begun or ended, so that a later start needs neither the
 //! remote nor a quorum to know. The cluster itself records how far the restore is.
+//!
+//! The option can therefore stay in a service's command line. A server that has served without the option refuses it.
 
 use std::{fs, path::Path, time::Duration};
 

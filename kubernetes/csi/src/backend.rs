@@ -1,4 +1,7 @@
 //! The storage behind volumes: images or subvolumes. A backend does not know the catalog.
+//!
+//! Every fifth block clone in a chain is flattened. The copy of a file volume skips holes, and continues when the call
+//! times out or the controller restarts.
 
 mod copy;
 pub(crate) mod images;

@@ -1,4 +1,7 @@
 //! Validates volume capabilities and capacity ranges.
+//!
+//! Capacities are rounded up to whole MiB, and for XFS to at least 300 MiB. Kubernetes' attacher refuses a volume that
+//! lists both `ReadWriteOnce` and `ReadOnlyMany`.
 
 use tonic::Code;
 

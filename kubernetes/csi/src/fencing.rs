@@ -4,6 +4,9 @@
 //! registered clients. In either order of the two, no client is both admitted and missed.
 //!
 //! The object `clients.TOKEN` beside the catalog has one omap key for each client: its id in decimal.
+//!
+//! Fencing a file volume takes up to the session timeout of the MDS. On the fenced node, I/O fails and the volume's
+//! condition is abnormal until the node has unstaged the volume.
 
 use std::time::Duration;
 

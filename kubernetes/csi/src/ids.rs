@@ -3,6 +3,8 @@
 //! A volume id is `LOCATION/csi-vol-HEX` and a snapshot id is `VOLUME@csi-snap-HEX`. The location is the pool of an
 //! image or the file system of a subvolume, so a block volume's id is also its name for `ika image`.
 //! A static volume, which the driver did not create, has the id `LOCATION/NAME`.
+//!
+//! The name of a pool, a file system or a static volume has at most 60 bytes.
 
 use std::fmt;
 

@@ -6,6 +6,11 @@
 //!
 //! While the mounter restarts, I/O on block volumes waits for up to a day. Each file volume has its own worker process,
 //! so a crash spares the other volumes.
+//!
+//! A mount does not survive the restart if the node service is gone at the same time, the new mounter is another build,
+//! or Linux is older than 6.9. A mount that defers metadata does not survive a crash either, because a new worker would
+//! not know which changes were lost. After an orderly restart, it makes each change durable on return until the volume
+//! is staged again.
 
 mod device;
 pub(crate) mod protocol;

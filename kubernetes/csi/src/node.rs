@@ -1,4 +1,6 @@
 //! The Node service. It keeps no state: the mounter and the kernel's mount table say what is staged and published.
+//!
+//! `e2fsck -p` runs before each writable ext4 mount, and the mount is refused if errors remain.
 
 use std::{
     fs,

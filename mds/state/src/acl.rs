@@ -10,6 +10,7 @@ pub const ACCESS_ACL: &[u8] = b"system.posix_acl_access";
 pub const DEFAULT_ACL: &[u8] = b"system.posix_acl_default";
 
 const VERSION: u32 = 2;
+/// Entries of an ACL.
 const ENTRIES_MAX: usize = 256;
 const NO_ID: u32 = u32::MAX;
 

@@ -1,5 +1,7 @@
 //! The record of which objects of a file exist, as the runs of missing objects (decision 0632).
 //!
+//! Beyond about 8,000 holes, the unit in which a file records them doubles as needed, up to 16 MiB per TiB of its size.
+//!
 //! Invariant: no object in a hole exists. The MDS takes objects out of a hole before it grants a write to them.
 
 mod packing;

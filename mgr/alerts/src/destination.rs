@@ -1,4 +1,7 @@
 //! Where alerts go, and the checks of what the operator enters.
+//!
+//! For HTTP, a password alone is a bearer token, and with a user it is basic authentication. Requests follow the
+//! manager's `HTTPS_PROXY` and `HTTP_PROXY`, but no redirect. `smtp+plain` sends no password.
 
 use std::{fmt, str::FromStr, time::Duration};
 

@@ -2,6 +2,9 @@
 //!
 //! Each manager reports a lost quorum, also one that has started since. A manager that restarts afterwards does not
 //! report its end.
+//!
+//! The active manager sends a ping while it reaches a quorum, whatever the health. A failed delivery is repeated at
+//! least every 5 minutes, and three failures in a row raise `ALERT_DELIVERY_FAILING`.
 
 use std::{collections::BTreeMap, convert::Infallible, path::Path, time::Duration};
 

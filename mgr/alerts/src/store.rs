@@ -21,7 +21,7 @@ use types::Release;
 
 use crate::{Destination, Kind, tracker::Level};
 
-/// Each manager reads all of them at each poll.
+/// Destinations of alerts. Each manager reads all of them at each poll.
 const DESTINATIONS_MAX: usize = 16;
 /// Longer than two deliveries, and shorter than a call of the REST API.
 const TEST_TIMEOUT: Duration = Duration::from_secs(55);

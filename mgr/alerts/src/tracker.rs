@@ -3,6 +3,8 @@
 //! The wait between the reports of a growing count doubles each time. Each return of a flapping check makes the wait
 //! for its end four times as long.
 //!
+//! A muted check sends only `cleared`, and only if it was reported before.
+//!
 //! Invariants
 //! 1. An event stays due until it is delivered, or until a later event of the same check replaces it.
 //! 2. A check that was reported is also reported when it has cleared.

@@ -1,4 +1,7 @@
 //! When each pool will stop accepting writes, if all pools keep growing as they have.
+//!
+//! A pool is full at its byte quota, or when one of its OSDs reaches the full ratio. Pools on the same OSDs fill them
+//! together.
 
 use std::collections::BTreeMap;
 

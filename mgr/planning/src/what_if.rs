@@ -1,4 +1,7 @@
 //! The effect of losing or removing OSDs, computed by applying the change to a copy of the map.
+//!
+//! A failed OSD takes the other OSDs of its disk with it, and a PG's missing objects are assumed to be missing on the
+//! survivors. The data fits if the receiving OSDs stay below the backfillfull ratio.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

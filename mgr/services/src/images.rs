@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::api::{data, done, function};
 
-/// Images that one listing describes.
+/// Images that the dashboard lists. It lists none in namespaces.
 const LISTED_MAX: usize = 500;
 /// Images that a listing opens at once.
 const OPENED_AT_ONCE: usize = 8;

@@ -30,6 +30,7 @@ use crate::{
     deployment::s3_user_of,
 };
 
+/// Buckets in one page of the REST API.
 const BUCKETS_MAX: usize = 500;
 
 const USERS: &[Endpoint] = &[

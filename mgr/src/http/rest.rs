@@ -1,4 +1,9 @@
 //! Serves the endpoints of the REST API: authentication, role, origin, parameters, audit log, and the call itself.
+//!
+//! A change is audited before it runs, and is refused if it cannot be audited; a second line records a failure. The
+//! cluster log omits refused requests. A batch of objects has one entry there, and the manager's log names every
+//! object. A batch replies with status 200 even if some objects fail, and `result.errors` has `null` or a reason for
+//! each.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -24,9 +29,9 @@ use crate::{
     inquiries::within,
 };
 
-/// The size of an upload, which is held in memory.
+/// Bytes of one upload or part, which the manager holds in memory.
 const UPLOAD_BYTES_MAX: usize = 64 << 20;
-/// Holds a bucket policy, certificates, or the ETags of 10,000 parts.
+/// Bytes of a request with a bucket policy, certificates, or the ETags of 10,000 parts.
 const LARGE_BODY_BYTES_MAX: usize = 512 << 10;
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a call may take. Its effect can still occur afterwards.

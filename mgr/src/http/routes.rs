@@ -34,7 +34,7 @@ use crate::{
     sign_in::{Account, Directory},
 };
 
-/// Pages that are told of each second; each costs a snapshot's bytes.
+/// Open dashboards of a manager. Each gets a snapshot every second.
 const PAGES_MAX: usize = 64;
 /// Bytes of a request's body, except an upload's.
 pub(super) const BODY_BYTES_MAX: usize = 4096;
@@ -44,12 +44,12 @@ pub(super) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const LOGINS_MAX: usize = 8;
 /// Sign-ins that wait for the identity provider at once.
 const PROVIDER_REQUESTS_MAX: usize = 8;
-/// Uploads that are held in memory at once.
+/// Concurrent uploads of a manager, which holds them in memory.
 const UPLOADS_MAX: usize = 4;
 /// Bytes of an audit entry; the cluster log takes no longer line.
 const AUDIT_BYTES_MAX: usize = 1000;
-/// Audit entries of all S3 users that the cluster log receives in [`S3_AUDIT_PERIOD`]. It keeps only 1,000 entries, and S3
-/// users must not push out those of administrators.
+/// Audit entries of all S3 users that the cluster log receives in six hours. S3 users must not push out the entries of
+/// administrators.
 const S3_AUDIT_ENTRIES_MAX: u32 = 100;
 const S3_AUDIT_PERIOD: Duration = Duration::from_secs(6 * 3600);
 

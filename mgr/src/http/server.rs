@@ -22,7 +22,7 @@ use tokio::{
     task::JoinSet,
 };
 
-/// Open connections; more wait to be accepted. A browser opens up to six for a page.
+/// Connections of a manager; more wait to be accepted. A browser opens up to six for a page.
 const CONNECTIONS_MAX: usize = 256;
 /// How long a client may take for the head of a request.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(20);

@@ -36,7 +36,7 @@ const KEY_LOOKUP_DEADLINE: Duration = Duration::from_secs(10);
 /// How often cached accounts are read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The sign-outs that are stored in each list.
+/// Signed-out sessions of S3 users in each of 32 lists. An overflow also ends the older sessions of that list's users.
 const SIGN_OUTS_MAX: usize = 256;
 
 /// The sessions that have been ended, by their expiry. Once the list is full, all older sessions have ended too.

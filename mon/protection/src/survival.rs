@@ -1,4 +1,7 @@
 //! The worst that the loss of any one disk, host, rack or room does to a pool, to a service and to the whole cluster.
+//!
+//! A PG that is recovering counts with its worst case. A change of placement makes the pools that it concerns unknown
+//! for a few seconds, and during an upgrade from release 6 all pools for 10 s.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,12 @@
 //! Where the OSDs and the services are: on which disk, on which host, and in which rack or room.
+//!
+//! A disk includes its partitions, its logical volumes and the directories on them. Disks that one daemon needs
+//! together count as one: a data disk and its DB device, or the disks of a RAID array, a btrfs file system or a ZFS
+//! pool. Only managed hosts report disks, and none is found below NFS, mergerfs or a container's root. Daemons on an
+//! unknown disk are assumed not to share it.
+//!
+//! A monitor outside managed hosts belongs to the host with its IP address. All hosts outside racks count as one
+//! further rack, and likewise at each level.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

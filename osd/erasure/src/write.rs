@@ -4,6 +4,9 @@
 //! of a band is encoded from the new bytes and the unchanged shards, or updated by a delta computed from the old bytes
 //! of the changed shards. The plan takes the way that reads less. Bytes past the old end of a shard are zero and are
 //! never read.
+//!
+//! Clearing an omap, or removing or replacing more than 256 KiB of its entries in one operation, takes time in
+//! proportion to the object's whole omap.
 
 use bytes::Bytes;
 use types::{Error, Extent, Result};

@@ -2,6 +2,9 @@
 //!
 //! A schedule does not prune while another program uses the repository. After a failure, it prunes at once; after
 //! damage, only once those backups are healed or removed.
+//!
+//! A prune reads the directories of all backups, so with more than 8 backups of a source it does not follow every run.
+//! If one source fails, the others still get their backups, and only the failed one is retried.
 
 use std::{collections::BTreeMap, mem::take, sync::Arc};
 

@@ -3,6 +3,9 @@
 //! `restic repair snapshots` cuts lost chunks out of files, empties lost directories, and drops the fields that it does
 //! not know. The result is consistent in itself. So a backup records in ordinary files what it should have:
 //! `contents.json` for the files of its root, `sizes.jsonl` for a volume and `records.jsonl` for a bucket.
+//!
+//! Verification never counts a backup as intact that restic has repaired, rewritten, tagged or copied, but says whether
+//! it lacks anything.
 
 use std::{
     cell::RefCell,

@@ -1,4 +1,7 @@
 //! Problems with single files, objects or accounts.
+//!
+//! An incomplete backup has the tag `ika-incomplete`, and its job fails until a backup is complete. An unreadable
+//! directory or part of an image fails the backup of that source instead.
 
 use client::{Error, ErrorKind};
 pub(crate) use protection::records::Findings;

@@ -4,6 +4,8 @@
 //!
 //! A backup does not store the time of its sync. If the secondary has since been synced again or promoted, or cannot be
 //! read, the first backup of the same sync gives the time.
+//!
+//! The backup of a secondary image fails if another sync ends meanwhile.
 
 use std::{collections::BTreeMap, time::Duration};
 

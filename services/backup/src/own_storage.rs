@@ -2,6 +2,9 @@
 //!
 //! An address or a name proves nothing, because gateways have many names and proxies, and clusters have file systems
 //! with equal names. The test is whether a file that was just written to the remote is in this cluster.
+//!
+//! The test covers buckets, the cluster's data directories, FUSE and NFS mounts, and images that `ika image map` has
+//! mapped. It misses a disk that another NBD client or a hypervisor provides from an image.
 
 mod directory;
 mod mounts;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use types::Release;
 
 const VERSION: u32 = 1;
-/// The repositories that can take turns at one location.
+/// Repositories that one remote accepts at its location, such as those of rotating disks.
 const REPOSITORIES_MAX: usize = 16;
 const LOCK_DENIED: &str =
     "the bucket has object lock, which backups cannot extend without s3:GetBucketObjectLockConfiguration";

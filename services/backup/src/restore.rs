@@ -1,4 +1,9 @@
 //! What the restores of all sources share.
+//!
+//! For a source, a restore picks the newest backup, and prefers one that this cluster has made. An image is filled as
+//! `NAME.incomplete`, or as `NAME.restored.incomplete` if it replaces another; a user's own image of such a name is
+//! never removed. A forced restore takes the old image's place in its group, which then cannot be rolled back to
+//! earlier snapshots. In a volume, it renames a directory that stands in the place of a file to `before-restore-*`.
 
 use std::{path::Path, sync::Arc};
 

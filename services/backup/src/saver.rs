@@ -1,4 +1,9 @@
 //! What the backups of all sources share: the lock, chunks, documents and the manifest.
+//!
+//! A small write is sent as one chunk: 64 KiB in an image of up to 16 GiB, and 4 MiB at 1 TiB. An insertion into an S3
+//! object, or into a file that is written whole, sends one or two content-defined chunks (decision 0642). In a sparse
+//! file, a file of over 256 GiB or an object of librados, it sends the rest again. A renamed directory is read again,
+//! but not sent again.
 
 use std::{
     cell::{Cell, RefCell},
@@ -41,8 +46,9 @@ pub(crate) const VARIABLE_SUFFIX: &str = ", variable chunks";
 const CHUNKS_WANTED: u64 = 1 << 18;
 /// A file or image that grows keeps the size of its chunks up to this many. Each backup stores all their ids.
 const CHUNKS_KEPT_MAX: u64 = 1 << 21;
+/// Bytes of one chunk of an image or a file.
 const CHUNK_BYTES_MAX: u64 = 8 << 20;
-/// The ids of one file's chunks are in one tree, which must fit into memory. The limit is 32 TiB.
+/// Chunks of one image or file, which thus has at most 32 TiB. Their ids must fit into memory.
 const CHUNKS_MAX: u64 = 1 << 22;
 /// Adjacent chunks are read together, up to this many bytes.
 pub(crate) const READ_BYTES: u64 = 4 << 20;

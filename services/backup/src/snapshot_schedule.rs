@@ -2,6 +2,9 @@
 //!
 //! The checkpoint lists the snapshots that the job has made. A snapshot is announced there before it is taken, and
 //! leaves the list after it is removed. The job removes a snapshot only if its name and its id are both as listed.
+//!
+//! If an expired snapshot cannot be removed, the others still expire, and the job fails until that removal succeeds. It
+//! keeps taking its snapshots meanwhile. The secondaries of mirrors are skipped, except a single volume.
 
 use async_trait::async_trait;
 use backup_repository::Timestamp;
@@ -14,10 +17,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Source, source::images_of, volume::Volume};
 
-/// Leaves room below the limits of 512 snapshots for an image or a volume, and of 128 for a group.
+/// Snapshots that a schedule keeps of an image or a volume. That leaves room below the limits of those.
 const KEPT_MAX: usize = 300;
+/// Snapshots that a schedule keeps if it has a group of images.
 const KEPT_OF_GROUP_MAX: usize = 100;
-/// The first source stays paused while the others pause.
+/// Sources of a snapshot schedule. The first stays paused while the others pause.
 const SOURCES_MAX: usize = 16;
 /// The checkpoint's bytes for all snapshots, for the time of one, and for its id in one source.
 const CHECKPOINT_BYTES: usize = 23_000;

@@ -8,6 +8,9 @@
 //! ```
 //!
 //! A worker updates the line after each run, and looks for new sources every 5 minutes.
+//!
+//! The age is that of the source that has gone longest without a complete backup. Only this cluster's backups count, so
+//! after a restore a source can be both `missing` and `restored`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! How a schedule spreads the verification of its data over its runs.
+//!
+//! The verification of a run of `all` covers the backups that its restore would read, so a run with a removed backup is
+//! not intact.
 
 use std::ops::RangeInclusive;
 

@@ -3,6 +3,9 @@
 //! A write to an idle object is sent at once. The writes that arrive meanwhile form that object's next batch, so the
 //! cache needs no timer, and batches grow with the latency of the disks. A crash loses the writes that are in the cache.
 //!
+//! Discards and writes with FUA are never cached. Snapshots, lock handovers and closing wait for the cache, but another
+//! client's reads can lack unflushed writes. The cache is outside an NBD server's memory budget.
+//!
 //! Invariants
 //! 1. An object has at most one batch in flight, so overlapping writes take effect in the order of their arrival.
 //! 2. A write's guard is returned only when its batch has ended.

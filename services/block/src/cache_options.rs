@@ -10,7 +10,7 @@ use crate::options::PREFIX;
 pub(crate) const ALLOW: &str = "rbd_allow_cache";
 /// The client's request, and the prefix of the other options.
 pub(crate) const CACHE: &str = "rbd_cache";
-/// Acknowledged bytes of one open image that are not yet durable. Ceph: the default of `rbd_cache_max_dirty`.
+/// Bytes in the write cache of one open image. Ceph: the default of `rbd_cache_max_dirty`.
 const DIRTY_BYTES_MAX: u64 = 24 << 20;
 
 pub(crate) fn parse_switch(name: &str, value: &str) -> Result<bool> {

@@ -1,5 +1,8 @@
 //! The images of one pool and namespace: creating, cloning, listing, opening and renaming. The other methods are in
 //! `images/`.
+//!
+//! A clone and a copy get the metadata and the I/O limits of their source. A deep copy has the snapshots, but no
+//! parent.
 
 mod dependents;
 pub(crate) mod guard;

@@ -3,6 +3,10 @@
 //! The machine admits requests while this client owns the lock, acquires the lock when a request needs it, and
 //! releases it when a peer asks. It starts at most one [`Step`] at a time; `ownership.rs` carries the steps out.
 //!
+//! A snapshot, a resize or a removal waits 30 s for a silent client; one whose writes wait for space or for a PG is not
+//! silent. As in Ceph, an exclusive holder does not prevent `resize`, `rename`, `snap purge` and `feature disable`. It
+//! prevents `rm`, `trash mv`, `snap rollback` and `migration prepare`, which an advisory lock does not.
+//!
 //! Invariants
 //! 1. Requests are admitted only between a completed `Prepare` and the start of `Unlock`.
 //! 2. `Unlock` starts only when every admitted request has finished.

@@ -4,6 +4,9 @@
 //! An action on an existing object also depends on the object's owner, ACL and tags. It is decided in
 //! [`Request::permit`], for the very version that the operation uses, and [`Request::conclude`] discards the result of
 //! an operation that has not called it.
+//!
+//! A read of a missing key gets 404 only with `s3:ListBucket` for that prefix, and 403 otherwise. A copy of tags needs
+//! the tagging actions on both sides, and must be allowed both with and without those tags as `s3:RequestObjectTag`.
 
 pub(crate) mod acls;
 pub(crate) mod administration;

@@ -1,6 +1,10 @@
 //! Server access logs in AWS's format. Records wait in memory for a few seconds, so delivery is best effort.
 //!
 //! The time and the bytes sent are those at the start of the reply, also if the client then disconnects.
+//!
+//! Turn-around time, host id, cipher suite and access point are always `-`. Signatures and session tokens are masked. A
+//! copy is logged for its destination only, and DeleteObjects as one record. Records that the target refuses are
+//! dropped.
 
 use std::{
     collections::HashMap,
@@ -39,7 +43,7 @@ const BATCH_AGE: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Bytes after which a batch is written early.
 const BATCH_BYTES: usize = 4 << 20;
-/// Bytes of all waiting records. Further records are dropped.
+/// Bytes of the access log records that wait in a gateway. Further records are dropped.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 /// Bytes of one field.
 const FIELD_BYTES_MAX: usize = 4096;

@@ -1,4 +1,8 @@
 //! What operators do with a cluster's S3: users, keys, a look at buckets, garbage.
+//!
+//! A suspension leaves other users their access to the user's buckets, and a role that the user has assumed in another
+//! account lasts until that session expires. A change of a bucket's owner also transfers that owner's objects and ACL
+//! grants, except for an unfinished upload with an ACL.
 
 mod buckets;
 pub(crate) mod keys;

@@ -15,7 +15,7 @@ pub(crate) use s3_store::attributes::STORED_HEADERS;
 
 /// Bytes of all names and values of user metadata, as on AWS.
 const METADATA_BYTES_MAX: usize = 2048;
-/// Bytes of all [`STORED_HEADERS`] of an object.
+/// Bytes of the stored headers of an object, such as `Content-Type`.
 const HEADER_BYTES_MAX: usize = 8192;
 
 /// The attributes that a request gives to a new object. `metadata` is its decoded `x-amz-meta-*` headers.

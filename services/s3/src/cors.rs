@@ -8,7 +8,7 @@ use s3_http::{
 use s3_store::cors::Rule;
 use s3s::{S3ErrorCode, S3Result, dto::CORSRule};
 
-/// Rules of one bucket, as on AWS.
+/// CORS rules of a bucket, as on AWS.
 const RULES_MAX: usize = 100;
 /// Bytes of a CORS configuration's XML, as on AWS.
 pub(crate) const DOCUMENT_BYTES_MAX: usize = 64 << 10;

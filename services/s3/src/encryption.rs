@@ -1,4 +1,8 @@
 //! Server-side encryption in requests and replies: which key a request asks for.
+//!
+//! SSE-S3 uses the named key `aws/s3`, which is created on first use. SSE-KMS without a key id uses the bucket's
+//! default key, or else `aws/s3`. With SSE-C, every read and every part needs the key, and so does
+//! CompleteMultipartUpload if a part has a checksum.
 
 use md5::{Digest, Md5};
 use s3_http::{
@@ -25,6 +29,7 @@ pub(crate) const KMS: &str = "aws:kms";
 const ALGORITHM: &str = "x-amz-server-side-encryption";
 const KEY_ID: &str = "x-amz-server-side-encryption-aws-kms-key-id";
 const CONTEXT: &str = "x-amz-server-side-encryption-context";
+/// Bytes of an encryption context in Base64.
 const CONTEXT_BYTES_MAX: usize = 2048;
 
 /// Which headers hold a customer's key.

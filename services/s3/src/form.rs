@@ -25,9 +25,10 @@ use crate::{
     auth::{Identity, Keys},
 };
 
-/// Bytes of all field names and values before the file. They are held in memory before the client is authenticated.
+/// Bytes of a form's field names and values before the file. They are held in memory before the client is
+/// authenticated.
 const FIELD_BYTES_MAX: usize = 64 << 10;
-/// Fields before the file.
+/// Fields of a form before the file.
 const FIELDS_MAX: usize = 200;
 /// Replaced by the name of the uploaded file.
 const FILENAME: &str = "${filename}";

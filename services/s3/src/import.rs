@@ -5,6 +5,11 @@
 //! metadata. A repeated import therefore skips what is complete, and needs no state of its own.
 //!
 //! An object is complete if its ETag and size match. An interrupted object starts over.
+//!
+//! The source must support SigV4, path-style URLs and ListObjectsV2. The destination's policy, quota, default
+//! encryption and notifications apply. A copy keeps its parts, and an encrypted object stays encrypted. It keeps its
+//! retention and legal hold if the destination has object lock and the source's key may read them. A killed import
+//! leaves its multipart upload.
 
 mod protection;
 pub(crate) mod source;

@@ -4,6 +4,8 @@
 //! ACCESS_KEY   a version byte, then milliseconds since 1970 in postcard
 //! ```
 //! The object is new in release 5, and no decision depends on it. A gateway that stops loses its last uses.
+//!
+//! The time can lag by 10 minutes. Uses through the dashboard and of temporary credentials do not count.
 
 use std::{
     collections::{BTreeMap, HashMap},

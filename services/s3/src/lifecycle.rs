@@ -1,4 +1,7 @@
 //! Converts between lifecycle rules and their XML form, and validates them as AWS does.
+//!
+//! Unlike on AWS, transitions have a minimum size only with `x-amz-transition-default-minimum-object-size`. Among the
+//! classes of AWS, objects move only toward `DEEP_ARCHIVE`.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +16,12 @@ use s3_store::{
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, dto};
 
+/// Lifecycle rules of a bucket, as on AWS.
 const RULES_MAX: usize = 1000;
 const ID_CHARACTERS_MAX: usize = 255;
+/// Transitions of each kind in one lifecycle rule.
 const TRANSITIONS_MAX: usize = 16;
+/// The highest `NewerNoncurrentVersions` of a lifecycle rule, as on AWS.
 const NEWER_VERSIONS_MAX: i32 = 100;
 
 fn malformed(message: &'static str) -> S3Error {

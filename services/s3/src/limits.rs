@@ -1,4 +1,8 @@
 //! Rate limits of accounts and buckets.
+//!
+//! GET and HEAD are reads. An idle client can use a minute's allowance at once. A running transfer is never slowed
+//! down; its bytes delay later requests. An account's limit covers its IAM users and roles, and a bucket's limit covers
+//! all callers, but no denied requests.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,7 @@
 //! What the gateway counts.
+//!
+//! Latencies end at the headers of the reply. The first 1,000 buckets that get a request have their own series, and the
+//! rest count as `other`.
 
 use std::{sync::Mutex, time::Duration};
 

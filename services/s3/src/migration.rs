@@ -2,6 +2,10 @@
 //!
 //! A pass compares the source with the cluster and keeps no position, so a repetition continues after any interruption.
 //!
+//! A pass ignores quotas, sends no notifications, and refuses a bucket that already has objects of its own. It encrypts
+//! objects again with a new named key of the same name. Bucket names have no tenants, so the second bucket with a name
+//! fails. GetObjectAttributes lists no parts of a migrated object.
+//!
 //! Invariants
 //! 1. A version appears only after its bytes have been verified.
 //! 2. A pass changes and removes only versions that a pass has stored, and none after the cut-over.

@@ -3,6 +3,10 @@
 //! An event is written in the index transaction of its change, and then moves to the queue `events`.
 //!
 //! A filter matches both URL-decoded, as on AWS, and as it is written.
+//!
+//! As on AWS, the rules of a bucket must not overlap. To name a topic, the caller needs `sns:Publish`, or the topic's
+//! policy must allow that to `s3.amazonaws.com`; this is checked when the rules are set. `sequencer` orders the events
+//! of one key as far as the gateways' clocks agree.
 
 use client::classes::s3_index::encode;
 use s3_http::{
@@ -25,7 +29,7 @@ use crate::{access::settings::AccessSettings, request::Request};
 const EVENTS: &str = "ObjectCreated:Put ObjectCreated:Post ObjectCreated:Copy ObjectCreated:CompleteMultipartUpload \
     ObjectRemoved:Delete ObjectRemoved:DeleteMarkerCreated ObjectTagging:Put ObjectTagging:Delete ObjectAcl:Put \
     LifecycleExpiration:Delete LifecycleExpiration:DeleteMarkerCreated LifecycleTransition";
-/// Rules of a bucket, as on AWS.
+/// Notification rules of a bucket, as on AWS.
 const RULES_MAX: usize = 100;
 
 fn selects(pattern: &dto::Event, name: &str) -> bool {

@@ -5,6 +5,8 @@
 //!
 //! When the gateway refuses an upload early, it discards the rest of the body for up to 2 minutes, so that the client
 //! can finish sending and read the error.
+//!
+//! The XML body of an anonymous request has at most 128 KiB.
 
 use std::{
     net::IpAddr,

@@ -1,5 +1,12 @@
 //! Quotas of accounts and buckets. A write reserves its size before it stores data, so that the uploads of one gateway
 //! see each other.
+//!
+//! A replacement counts as an addition. Toward a quota of objects, the delete markers and unfinished uploads of clients
+//! count too, but not those of lifecycle rules and replication. At the limit, a deletion adds a marker only if that
+//! hides an object.
+//!
+//! A gateway sees the changes of others within 5 s. For an account with many buckets, that takes up to 10 minutes, and
+//! each gateway can exceed the quota by 1 % of its unused part.
 
 use std::{
     collections::{BTreeMap, HashMap},

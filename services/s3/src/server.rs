@@ -2,6 +2,10 @@
 //!
 //! At the limit of connections, the gateway closes each connection after its reply, so that further clients get their
 //! turn. An idle connection keeps its place until `--idle-timeout`.
+//!
+//! A name of the gateway that is below one of its domains, such as `storage.localhost`, is taken for a bucket unless it
+//! is a domain too. `/-/health` succeeds if the cluster has replied to a heartbeat within 20 s, even if the cluster is
+//! full or a PG is unavailable.
 
 use std::{
     convert::Infallible,
@@ -70,7 +74,8 @@ const READERS_MAX: usize = 64;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Headers of one request. 2 KiB of user metadata can take several hundred.
 const HEADERS_MAX: usize = 500;
-/// The headers of a request must fit. AWS accepts 8 KiB.
+/// Bytes of a request's head that a gateway accepts however little memory it has; with enough memory, it accepts
+/// 128 KiB. AWS accepts 8 KiB.
 const CONNECTION_BUFFER_BYTES_MIN: usize = 32 << 10;
 /// How long running requests may take when the gateway shuts down.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);

@@ -3,6 +3,9 @@
 //! A follower watches the object `trace` of the meta pool, and then stores its id in a record that every gateway reads
 //! together with its options. The gateways then notify the object with batches of requests until it has no watcher.
 //!
+//! A follower needs a cluster key that may write the meta pool, so no S3 key can start a trace. Health probes and the
+//! dashboard's own requests are not traced.
+//!
 //! Invariants
 //! 1. A traced request has no query, no header but the access key's id, and no input that an error message quotes.
 //! 2. No request waits for a follower. A follower can count the requests that it did not receive.

@@ -8,6 +8,10 @@
 //!
 //! The command table states the service of each command (`osd`, `pg`, `mon`, `auth`, `config`, …) and the permissions that
 //! it requires: `r` to read, `w` to change, and also `x` to read or change secrets.
+//!
+//! `profile rbd` creates and removes self-managed snapshots only in pools where the key may write at least one whole
+//! namespace. In pools with the application `rbd`, `allow r` is enough under the same condition. For managers, the
+//! profile also takes `pool=` and `namespace=`.
 
 use std::{fmt, str::FromStr};
 

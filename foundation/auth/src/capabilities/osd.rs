@@ -8,6 +8,9 @@
 //!
 //! Grants add up: what one of them allows is allowed. Unlike Ceph, where one grant must allow all that an operation does,
 //! `allow r, allow w` is `allow rw`.
+//!
+//! `profile rbd` equals `allow rwx`. `profile rbd-read-only` allows reading, read-only class methods, and attaching and
+//! detaching clones. `profile read-only` and `profile read-write` equal `allow r` and `allow rw`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

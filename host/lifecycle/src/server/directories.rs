@@ -1,4 +1,9 @@
 //! Compares the directories on the command line with those that `ika.toml` records.
+//!
+//! If the first directory and another one are missing, the start is refused, because the other one may have the newest
+//! data; `--degraded` gives up both. If a lost directory may have the only replica of some writes, the server names the
+//! data that waits, and only `ika osd lost` gives those writes up. A directory that returns before its OSD is purged
+//! needs `ika osd in`. A cluster key that was rotated in the last seconds before the loss has no copy yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,10 @@
 //!
 //! The last step rewrites `ika.toml`. Until then the directory is one of `ika up`, and every step can be repeated. The
 //! daemons get their keys afterwards, as on a new host.
+//!
+//! The conversion raises the release gate, keeps one monitor, merges the simulated hosts and encrypts the traffic. It
+//! refuses pools with their own CRUSH rule by host. A pool with S3 data must belong to a storage class first, because
+//! the gateway's new key reaches only those pools.
 
 use std::collections::BTreeSet;
 

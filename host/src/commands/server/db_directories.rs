@@ -3,6 +3,10 @@
 //! Such an OSD has the directory `db-UUID` in a DB directory. The only record of that is the link `db` in its data
 //! directory.
 //!
+//! An SSD, or a RAID array, takes one OSD with two data disks or the erasure code 2+1, and two OSDs with three or more
+//! data disks. There is no limit with one data disk, or with a goal `host` or `room` that is met. The operator removes
+//! the `db-UUID` of a purged OSD.
+//!
 //! Invariants
 //! 1. The links lead only into the DB directories that the server was given, so a copy never uses its original's.
 //! 2. No OSD is created on a DB directory whose disk could then take all copies of an object, unless the goal is `none`.

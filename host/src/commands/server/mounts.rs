@@ -1,4 +1,7 @@
 //! Recognizes a mount point whose file system is missing, which looks like the empty directory of a new server.
+//!
+//! A degraded start does not use an empty directory on the root file system, on the file system of the first directory,
+//! or on an unmounted entry of `/etc/fstab`.
 
 use std::{
     fs,

@@ -1,5 +1,8 @@
 //! Records partitioned OSDs that exist already: after a host has lost its cluster directory, and after a disk has moved
 //! to another host. Writes to no disk.
+//!
+//! A moved OSD also moves in the CRUSH hierarchy, so PGs may be remapped. The next `ika join` on the old host forgets
+//! it.
 
 use std::{
     collections::BTreeSet,

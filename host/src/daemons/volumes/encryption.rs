@@ -2,6 +2,8 @@
 //!
 //! An OSD's key is the `config-key` value `host/HOST/dm-crypt/UUID`: 64 hexadecimal digits, which are the passphrase of
 //! both its volumes. `cryptsetup` receives the key through a pipe.
+//!
+//! The cipher is AES-XTS, and keys are not rotated.
 
 use std::path::{Path, PathBuf};
 

@@ -23,9 +23,11 @@ use crate::{
     },
 };
 
-/// An OSD counts as full with less than 512 MiB free for its database, and a journal takes up to 256 MiB.
+/// The smallest metadata partition. A journal takes up to 256 MiB of it. The OSD counts as full when only a reserve for
+/// deletions is free there, which grows with the database from 512 MiB to 1,280 MiB.
 const DB_BYTES_MIN: u64 = 1 << 30;
-/// The default metadata volume has this percentage of the data disk on top of the minimum.
+/// The percentage of the data disk that the default metadata partition adds to that minimum. It suffices for large
+/// objects with dozens of snapshots, but not for a disk full of 4 KiB objects.
 const DB_PERCENT: u64 = 2;
 /// The smallest data volume: a LUKS header, the journal and some data.
 const DATA_BYTES_MIN: u64 = 512 << 20;

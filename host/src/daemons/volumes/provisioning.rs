@@ -1,4 +1,7 @@
 //! Creates the volumes of a new OSD, and erases those of a purged one.
+//!
+//! With a DB device, a write of up to 64 KiB waits for the hard disk only to read a partly overwritten block, or behind
+//! a larger write or a compressed one of at least 32 KiB.
 
 use std::{
     fs::{self, Permissions},

@@ -1,4 +1,8 @@
 //! The records of a host's OSDs in `ika.toml`.
+//!
+//! After `ika osd purge`, the next start forgets the OSD if its device is gone or empty. The purge may have been
+//! forced, so the data directory is moved to `removed/`, for the operator to delete when all PGs are clean. A purged
+//! OSD whose disk is intact rejoins the cluster; `ika disk retire` prevents that.
 
 use anyhow::{Context, Result};
 use types::{OsdId, Uuid};

@@ -1,5 +1,7 @@
 //! The keys of the CSI drivers: one for the nodes and one for the controllers. They reach only block pools, the data of
 //! file systems, and the drivers' own records.
+//!
+//! The capabilities of a key have room for about 30 block pools.
 
 use crate::{Action, Kind, Plan, Storage, context::Context, keys, observed::Pool};
 

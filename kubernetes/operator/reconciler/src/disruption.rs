@@ -1,4 +1,6 @@
 //! Restarts outdated OSDs, one failure domain at a time.
+//!
+//! The update does not wait for an OSD that was down and out before, or has never run.
 
 use lifecycle::upgrade::plan_batches;
 

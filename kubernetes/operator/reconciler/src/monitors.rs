@@ -4,6 +4,9 @@
 //! monitor whose node is gone is replaced by a monitor with a new name.
 //!
 //! A monitor listens on port 3300, and keeps its store below `dataDirHostPath`.
+//!
+//! Monitors are placed in different zones where possible. A monitor is also replaced when its node gets another
+//! address, and after ten minutes of an unready node if another node is free.
 
 use std::net::{IpAddr, SocketAddr};
 

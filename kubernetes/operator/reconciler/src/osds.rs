@@ -1,6 +1,9 @@
 //! The life of an OSD: UUID, ID, volume claims and pod.
 //!
 //! Removing a device or a volume set from the spec stops nothing. Only `spec.retire` removes an OSD that has run.
+//!
+//! Removing the UUID from `spec.retire` before the purge cancels the removal. An OSD on claims stays on its first node
+//! until that node is deleted. Claims are never resized or deleted.
 
 use std::collections::BTreeMap;
 

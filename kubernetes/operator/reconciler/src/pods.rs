@@ -7,6 +7,8 @@
 //!
 //! A daemon has a system priority class, and is restarted after 16 minutes without a reply. By default it requests 0.1
 //! CPU and 256 MiB, plus an OSD's cache.
+//!
+//! Monitors and OSDs run as root without capabilities, except that an OSD on a node's device is privileged.
 
 use std::collections::BTreeMap;
 

@@ -15,7 +15,7 @@ use crate::{
     sessions::Phase,
 };
 
-/// Locks of one kind that one client holds on one file.
+/// Locked ranges of one kind that one client holds on one file.
 const RANGES_MAX: usize = 1024;
 /// Pairs of a file and a client that have locks.
 const LISTS_MAX: usize = 65_536;

@@ -13,7 +13,7 @@ use crate::{
     protocol::{Name, NewInode, RENAME_EXCHANGE, RENAME_NO_REPLACE, RENAME_WHITEOUT, TARGET_BYTES_MAX},
 };
 
-/// Names of one file.
+/// Hard links of one file.
 const LINKS_MAX: u32 = 65_000;
 /// Ancestors that a rename visits. Only a damaged volume has a cycle.
 const DEPTH_MAX: usize = 1 << 16;

@@ -16,7 +16,7 @@ use crate::api::data;
 
 /// The entries that the dashboard lists of one directory of a backup.
 const ENTRIES_MAX: usize = 5000;
-/// Less than a call may take, so that a huge backup gets a partial listing instead of an error.
+/// How long the dashboard reads a directory of a backup. A huge backup then gets a partial listing instead of an error.
 const READ_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// A line of the command's output.

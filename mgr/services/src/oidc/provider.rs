@@ -1,4 +1,8 @@
 //! The manager's requests to an OpenID Connect provider, and the checks of its tokens.
+//!
+//! The provider needs HTTPS unless it is on loopback, and must sign with RSA or ECDSA. If the ID token lacks the claim
+//! with the groups, the manager takes it from a signed access token for this client, where Keycloak puts it by default,
+//! or else from the UserInfo endpoint.
 
 use std::{net::IpAddr, time::Duration};
 

@@ -2,6 +2,10 @@
 //!
 //! An administrator manages all of them. The root user of an account manages those of its own buckets, as a
 //! [`KeyOwner`].
+//!
+//! To create a key, an S3 user needs `iam:CreateUser`, `iam:PutUserPolicy` and `iam:CreateAccessKey` on
+//! `user/keys/LABEL`. Revoking one needs the three matching `Delete` actions, and listing them needs `iam:ListUsers`,
+//! `iam:ListAccessKeys` and `iam:GetUserPolicy`.
 
 use client::{Error, Result};
 use mgr::api::{

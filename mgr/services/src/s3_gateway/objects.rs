@@ -1,4 +1,8 @@
 //! Endpoints of objects, their versions and share links.
+//!
+//! An administrator's share link uses a key of the bucket's owner. In the page, one upload or deletion takes up to
+//! 100,000 files of up to 312 GiB, and a preview up to 16 MiB of a raster image or 256 KiB of text. HTML and SVG appear
+//! as source text.
 
 use std::cmp::Reverse;
 

@@ -2,6 +2,8 @@
 //!
 //! An administrator acts as the bucket's owner. An S3 user's requests are signed with the key of the session. Both
 //! carry the browser's address and transport for the conditions of policies.
+//!
+//! Rate limits and access logs do not cover these requests.
 
 use bytes::Bytes;
 use client::{Error, Result};

@@ -1,6 +1,8 @@
 //! Entities with keys of their own: Ceph's `auth`.
 //!
 //! Keys are in outputs alone, never in an answer's sentence: that one goes into the cluster log.
+//!
+//! `auth import` keeps the capabilities of an entity that has no `caps` line, and accepts keys in Ceph's format.
 
 use auth::{Capabilities, CommandAccess, CommandCapabilities, Keyring, KeyringEntry, Permissions, Service};
 use replies::auth::{Entities, Entity, Key};

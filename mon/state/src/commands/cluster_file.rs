@@ -34,9 +34,12 @@ use crate::{
 pub(crate) use self::awaited::plan_awaited;
 pub(super) use self::export::export;
 
-/// The limits of one description. They bound the time for which the leader plans nothing else.
+/// Hosts of a cluster file.
+///
+/// The limits of such a file bound the time for which the leader plans nothing else.
 const HOSTS_MAX: usize = 2000;
 const LOCATIONS_MAX: usize = 1000;
+/// Pools of a cluster file.
 const POOLS_MAX: usize = 100;
 /// The bytes in each list of a report, which is stored as the command's reply.
 const LIST_BYTES_MAX: usize = 4096;

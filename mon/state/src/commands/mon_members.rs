@@ -9,7 +9,7 @@ use types::{EntityKind, EntityName, Error, MonId, MonUuid, Result, Uuid};
 use super::{Arguments, CommandAnswer, Draft, View, answer_json, answer_status};
 use crate::{model::roster::Roster, planning::view::monitor_name};
 
-/// Monitors of one cluster. More would only make each agreement slower; Ceph's users run at most seven.
+/// Monitors of a cluster. More would only make each change slower.
 pub const MONITORS_MAX: usize = 15;
 
 fn by_name<'m>(map: &'m ClusterMap, name: &str) -> Option<(MonId, &'m MonitorEntry)> {

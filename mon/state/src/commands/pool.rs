@@ -2,6 +2,8 @@
 //!
 //! Owns: what a pool's settings may be, and which of them can be changed by this release. A setting without effect is
 //! refused, never kept silently.
+//!
+//! `nopgchange` lets a change of `pg_num` that is under way end. Backups restore neither that flag nor `nosizechange`.
 
 use std::{collections::BTreeMap, sync::Arc};
 

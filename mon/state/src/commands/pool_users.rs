@@ -2,6 +2,10 @@
 //!
 //! Until a new leader knows the open images, the commands wait if the pool has the application `rbd`, and do not guard
 //! the images of other pools. The pool of a storage class is guarded once a gateway has run with that class.
+//!
+//! The guard covers `osd pool rm`, `osd pool mksnap`, `object purge` and `object cleanup --prefix`. The pools of S3 are
+//! guarded for as long as `.s3.meta` exists. An application tag alone guards nothing, and the image of a dead client
+//! counts as open for 25 s more. The dashboard and `rados_pool_delete` cannot force the command.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Commands of the upgrade gate.
+//!
+//! A daemon that has not reported its release blocks the daemon gate, and so does a monitor that does not reply, unless
+//! the operator insists. The client gate needs a daemon gate of 2, and can be lowered again.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,11 @@
 //!
 //! Owns: which wall clock to follow, and which of its steps count. Does not know: what expires.
 //!
+//! Data that is written while an unconfirmed clock is ahead keeps its late timestamp, and so expires late. A single
+//! host whose clock was ahead at the start returns with a correction within an hour; a later correction is an
+//! unconfirmed step. Such a host stores its time only hourly while it is idle, so a clock that is behind at the next
+//! start can prolong credentials by as much. A confirmed step forward also ends blocklist entries, mutes and locks.
+//!
 //! Invariants
 //! 1. The confirmed time advances with the leader's monotonic clock.
 //! 2. It steps by more than [`TOLERANCE_MS`] only for a majority of two or more hosts, for the operator, or for the
@@ -18,7 +23,7 @@ use super::state::{State, reserved::TIME_KEY};
 
 /// Clocks this close agree, and a step this small needs no confirmation. NTP makes such steps after a boot.
 const TOLERANCE_MS: u64 = 60_000;
-/// The longest downtime that is accepted on the word of one clock.
+/// The longest downtime that the cluster time accepts from a single clock.
 const DOWNTIME_MS_MAX: u64 = 7 * 24 * 3_600_000;
 /// How long that clock can take the downtime back. NTP corrects a clock within minutes of a boot.
 const DOWNTIME_REVOCABLE_FOR: Duration = Duration::from_secs(3600);

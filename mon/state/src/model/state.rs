@@ -33,17 +33,17 @@ pub const INCREMENTS_KEPT_MIN: usize = 500;
 pub const INCREMENTS_KEPT_MAX: usize = 20_000;
 /// Bytes of increments kept at most. They are part of each snapshot, which must stay quick to send.
 pub const INCREMENTS_BYTES_MAX: usize = 64 << 20;
-/// Lines of the cluster log kept; `log last` shows at most these.
+/// Entries that the cluster log keeps.
 pub const LOG_LINES_MAX: usize = 1000;
 /// Bytes of one line of the cluster log.
 pub const LOG_LINE_BYTES_MAX: usize = 1024;
-/// Keys in the key/value store, besides those for OSDs. It is for small settings of faces and tools, not for data.
+/// Records of the monitors, which include the keys of daemons and clients. Each OSD up to the 25,000th adds four.
 pub const KEYS_MAX: usize = 10_000;
 /// Bytes of a key.
 pub const KEY_BYTES_MAX: usize = 256;
 /// Bytes of one value; Ceph's `mon_config_key_max_entry_size`.
 pub const KEY_VALUE_BYTES_MAX: usize = 64 << 10;
-/// Bytes of all keys and values, besides those for OSDs: they are part of each snapshot.
+/// Bytes of all records of the monitors, because each snapshot has them all. Each OSD up to the 25,000th adds 1 KiB.
 pub const KEYS_SUM_BYTES_MAX: usize = 16 << 20;
 
 /// Keys of the key/value store that belong to the monitors themselves; commands of their own change them.

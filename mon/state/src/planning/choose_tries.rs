@@ -3,6 +3,8 @@
 //! CRUSH draws failure domains by weight until it has enough distinct ones, and gives up after 51 tries by default. If
 //! every PG needs a domain that is light, some PGs then lack a replica for good.
 //!
+//! By calculation, the highest number of tries suffices for a host with a hundredth of the others' size.
+//!
 //! Invariants
 //! 1. The tries of a rule only rise. That changes no PG whose OSDs CRUSH had all found.
 

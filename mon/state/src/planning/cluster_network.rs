@@ -3,6 +3,9 @@
 //! Two OSDs use it only while both of their addresses are active. When either network fails, the leader deactivates
 //! the address. The OSD's traffic and heartbeats then cross the public network, where the usual failure detection applies.
 //!
+//! A host that loses the public network is marked down 7 s later than with a single network. The probe only opens a TCP
+//! connection, so it does not notice a wrong MTU.
+//!
 //! Invariants
 //! 1. An address is activated only after the OSD's probe has succeeded.
 //! 2. A failure report is set aside only if its target still sends beacons, and for at most [`SWITCH_TIME`] after a
@@ -29,6 +32,7 @@ const SWITCH_TIME: Duration = Duration::from_secs(5);
 /// How long an address stays inactive after a failure. It doubles with each failure, because a probe can pass on a
 /// network that loses large packets.
 const HOLD_FIRST: Duration = Duration::from_secs(10);
+/// The longest wait of an OSD before it returns to a cluster network that keeps failing.
 const HOLD_MAX: Duration = Duration::from_secs(600);
 
 /// The leader's memory of the cluster network.

@@ -26,6 +26,7 @@ use crate::model::settings::Settings;
 const FREE_FAILURES: u32 = 2;
 /// The first hold-down. It doubles with each further failure.
 const HOLD_FIRST: Duration = Duration::from_secs(15);
+/// The longest time for which an OSD that keeps failing is held down.
 const HOLD_MAX: Duration = Duration::from_secs(480);
 /// The history of an OSD ends when it has stayed up for this long.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(600);

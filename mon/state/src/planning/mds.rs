@@ -1,5 +1,7 @@
 //! Assigns volumes to metadata servers (MDS), and replaces an MDS that stops sending beacons.
 //!
+//! An MDS counts as silent after 2.5 s. A standby takes its volumes, or else another active MDS.
+//!
 //! Invariants
 //! 1. A volume leaves its owner only in the epoch that blocklists the owner permanently.
 //! 2. A silent MDS keeps its volumes while no other MDS could take them, so that it can resume without a failover.
@@ -21,7 +23,7 @@ use crate::model::{clock::PERMANENT_UNTIL_MS, draft::Draft, entry::LogLevel};
 
 /// The silence after which an MDS is replaced: five beacons. With replay, a failover then takes less than 5 s.
 const BEACON_GRACE: Duration = Duration::from_millis(2500);
-/// Maximum number of MDS in a cluster.
+/// Metadata servers of a cluster.
 pub(crate) const DAEMONS_MAX: usize = 256;
 
 #[derive(Debug, Clone)]

@@ -1,4 +1,6 @@
 //! What a change of placement would move.
+//!
+//! For a cluster that is too large for `--dry-run`, `ika osd getmap` and `ika osdmaptool` compute the same.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +10,8 @@ use types::{PoolId, Result};
 use super::view::View;
 use crate::model::draft::preview;
 
-/// Placement groups that a monitor compares: a quarter of a second of its time. Larger clusters are compared without one.
+/// Placement groups of a cluster for which `--dry-run` computes the movement. That takes a monitor a quarter of a
+/// second.
 pub(crate) const GROUPS_MAX: u64 = 1 << 15;
 
 /// What would move, and how many replicas or shards would lose their OSD without getting another.

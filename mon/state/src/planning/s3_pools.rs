@@ -1,4 +1,7 @@
 //! Stores the pools of S3, because buckets outlive their gateways (decision 0341).
+//!
+//! An operator who starts the gateways by hand can create `.s3.data` beforehand, also as an erasure-coded pool, with
+//! the application `rgw`. Lowering the `pg_num` of a pool of S3 ends its growth until `pg_autoscale_mode` is `unset`.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,8 @@
 //! OSDs that share a device, and the guard that keeps two copies of an object off one device (decision 0510).
 //!
 //! Each such device has a record in the key/value store. `osd new` writes it, before the OSD can hold data.
+//!
+//! A shared disk cannot move to another host.
 
 use std::collections::{BTreeMap, BTreeSet};
 

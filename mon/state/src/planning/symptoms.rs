@@ -4,6 +4,10 @@
 //!
 //! Slow heartbeats and stalls do not count if the OSD was waiting for a CPU. Its disk is not compared with others while
 //! those waits exceed a quarter of its busy time. A warning clears within 30 s after the last symptom.
+//!
+//! Naming a link needs three hosts, and the links between clients and OSDs are not measured. A hung disk is noticed
+//! only when a PG uses it. A new OSD process tests its links only if its predecessor was marked down while it ran, so a
+//! host that starts with a wrong MTU stalls clients once.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -41,9 +41,9 @@ pub const LIST: &str = "list";
 
 /// The version of the encoding of all values.
 const VERSION: u8 = 1;
-/// Bytes in a key that S3 allows.
+/// Bytes of an object's key, as on AWS.
 pub const KEY_BYTES_MAX: usize = 1024;
-/// Listed things in one page: S3's own bound.
+/// Entries in one page of a listing, as on AWS.
 pub const PAGE_ITEMS_MAX: u32 = 1000;
 /// Keys that are read first after a subtree was skipped; doubled while no further one is met. Whole pages would be
 /// read in vain where subtrees are small.

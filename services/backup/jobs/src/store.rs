@@ -15,7 +15,7 @@ use types::{JOBS_POOL, Release};
 
 use crate::{Definition, Event, Job, approval::uses_remote};
 
-/// Every worker reads all records at each poll.
+/// Jobs of a cluster. Every worker reads all of them at each poll.
 const JOBS_MAX: usize = 1000;
 /// The bytes of a job's arguments, and of its checkpoint.
 const DOCUMENT_BYTES_MAX: usize = 24 << 10;

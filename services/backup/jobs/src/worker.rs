@@ -1,4 +1,7 @@
 //! The worker: takes the jobs that are due, renews their leases and records their results.
+//!
+//! A worker that has been silent for about 40 s is fenced, and another one continues its runs. A failed run is repeated
+//! at intervals that grow from 10 s to 15 minutes. Missed due times cause one run.
 
 use std::{cell::RefCell, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 

@@ -1,4 +1,6 @@
 //! The mirror of a whole file system: each of its volumes is mirrored by itself, by one job.
+//!
+//! The copy of a removed subvolume stays. A subvolume that was never synced blocks a demotion.
 
 use client::{Cluster, Error, Result, mds::FsMap};
 use jobs::Meter;

@@ -1,4 +1,8 @@
 //! The job that syncs one pool or volume to a remote.
+//!
+//! After a primary has returned to a snapshot of its machine, the copies of its later images and subvolumes are
+//! `diverged` too. A resync moves those images to the trash, and leaves those subvolumes. If the mirror itself was
+//! enabled after the snapshot, the peer's job in the other direction reports the copies whose primaries are gone.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,7 @@
 //! Syncs all images of a pool. An image and its copy are paired by their mirror id, so the copy follows renames.
+//!
+//! Images are mirrored with their metadata and their groups, but without group snapshots. An image that is being
+//! migrated or named `*.incomplete` is skipped, and blocks a demotion.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -5,6 +5,10 @@
 //! sync therefore compares the secondary with its newest snapshot before it copies, and with the source afterwards.
 //!
 //! A sync sends a changed file of up to 64 KiB whole, and begins an interrupted file again.
+//!
+//! The destination must be empty, and a missing subvolume is created. Inode numbers and ctimes differ between the
+//! sides. If a repair changes a secondary, syncs stop until a resync, and a forced promotion may keep it as the
+//! snapshot `before-promotion-*`.
 
 mod content;
 mod copies;

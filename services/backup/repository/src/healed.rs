@@ -2,6 +2,10 @@
 //!
 //! restic and earlier releases do not read the records of damage. While the index has both copies of a blob, their
 //! prunes may keep the damaged one.
+//!
+//! A backup whose key cannot delete, or that cannot take the lock, only logs a warning. A file with content-defined
+//! chunks that was changed in place may not heal earlier backups completely. An intact copy of a pack can be put back;
+//! if a backup has healed a part of that pack, `restic rebuild-index` must run first.
 
 use std::{collections::HashSet, sync::Arc};
 

@@ -19,7 +19,8 @@ use types::{Error, Result};
 
 use crate::Id;
 
-/// The bytes of a blob or of a decompressed file. The tree of a very large directory or file is the largest.
+/// Bytes of a decompressed blob or file of a repository. The largest is the listing of a directory or a prefix, which
+/// thus has at most about 3 million entries.
 pub(crate) const PLAIN_BYTES_MAX: usize = 1 << 30;
 /// A pack is closed at this size or number of blobs. The number keeps its index entry far below 8 MiB.
 const PACK_BYTES: usize = if cfg!(test) { 64 << 10 } else { 16 << 20 };

@@ -2,6 +2,8 @@
 //!
 //! One run takes packs out of the index, and a later run deletes them. A deletion that arrives late, after the lock has
 //! passed to a backup, therefore never hits a pack that the backup could have found in the index.
+//!
+//! A run retires the packs that are less than half used. It needs room in the remote for its lock and a new index.
 
 use std::collections::{BTreeSet, HashSet};
 

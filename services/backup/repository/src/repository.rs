@@ -44,7 +44,8 @@ pub(crate) const REQUESTS_AT_ONCE: usize = 4;
 pub(crate) const SMALL_REQUESTS_AT_ONCE: usize = 16;
 /// Key files that a passphrase is tried on. Each takes a fraction of a second.
 const KEYS_MAX: usize = 32;
-/// The bytes of an index file, a manifest or a lock, stored or as JSON. An index file usually has at most 8 MiB.
+/// Bytes of an index file, a manifest or a lock, stored or as JSON. An index file usually has at most 8 MiB, and a
+/// larger file counts as damaged.
 const FILE_BYTES_MAX: usize = 128 << 20;
 /// Begins the plaintext of a file whose JSON is compressed.
 const COMPRESSED: u8 = 2;

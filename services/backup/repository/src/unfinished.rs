@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use crate::{Id, Manifest};
 
 const DAY_MS: u64 = 86_400_000;
-/// A source that has uploaded nothing for this long is given up. A provider's cap may last for a month.
+/// How long a schedule keeps the uploads of a failed backup whose source uploads nothing more. A provider's cap may
+/// last for a month.
 const IDLE_MS_MAX: u64 = 35 * DAY_MS;
-/// Bounds the uploads of a source that keeps changing and failing.
+/// How long a schedule keeps such uploads of a source that keeps changing and failing.
 const AGE_MS_MAX: u64 = 180 * DAY_MS;
 
 /// Names the backup that has written an index file. The times are the cluster's.

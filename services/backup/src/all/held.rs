@@ -6,6 +6,9 @@
 //! mirror/JOB            empty
 //! bucket/NAME/SETTING   {"held_ms": TIME, "document": XML}
 //! ```
+//!
+//! Replication rules return with `ExistingObjectReplication` disabled, so they send only what clients have written
+//! since the restore began. Until the resumption, the cluster also refuses backups of `all`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! The order of a restore of all sources, its checks, and how it continues after an interruption.
+//!
+//! A conflict with a client's write is reported. The client's object stays the current one, its image stays, and its
+//! file is renamed to `before-restore-*`. The config-key `backup/restore` has the names that health omits.
 
 use std::{cell::RefCell, sync::Arc, time::Duration};
 

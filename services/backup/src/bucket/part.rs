@@ -1,4 +1,6 @@
 //! Lists and restores the current objects of one key or prefix.
+//!
+//! A restored object has its saved metadata, tags and ACL, but a new version id and time.
 
 use backup_repository::Node;
 use client::{Error, ErrorKind, Result};

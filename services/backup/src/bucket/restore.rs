@@ -1,5 +1,9 @@
 //! Restores the settings and versions of a bucket. A setting that the cluster refuses becomes a remark, and a version
 //! that cannot be restored becomes a loss.
+//!
+//! A damaged chunk of `records.jsonl` costs the versions that it describes. If a key thus loses its current version, an
+//! earlier one becomes current. Of a refused policy, the bucket gets the `Deny` statements; if those are refused too,
+//! its public access is blocked. A grant to a user that the cluster lacks has no effect.
 
 use std::cell::RefCell;
 

@@ -1,5 +1,9 @@
 //! Backs up each object as it was at one moment. An object is unchanged if it has the version, time and size that the
 //! last backup has recorded, and the cluster's history includes that backup.
+//!
+//! An object of more than 16 MiB or 1,000 omap keys takes several reads. If it changes during each of five attempts,
+//! the backup is incomplete. Snapshots and watches are not saved. Advisory locks are xattrs, so they return with their
+//! former holders.
 
 use std::{cell::Cell, future::ready, mem::take, pin::pin};
 

@@ -3,6 +3,9 @@
 //! The objects of images are left out in every pool. So are the namespaces `fs.NUMBER` and `csi` in a pool tagged
 //! `cephfs`, `csi` in one tagged `rbd`, and the data of S3 in one tagged `rgw` or used by a storage class. The pools
 //! `.s3.*`, `.jobs` and `.nfs` are left out as a whole.
+//!
+//! The status lists only 10,000 objects of each pool, so it may miss a few objects among those of large images. A run
+//! of `all` lists every object.
 
 use std::{future::ready, sync::Arc};
 

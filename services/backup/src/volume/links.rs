@@ -5,7 +5,9 @@ use std::{collections::HashMap, rc::Rc};
 use backup_repository::Id;
 use tokio::sync::OnceCell;
 
-/// The files whose other names are still to come. Each takes about 200 bytes, and 32 for each chunk.
+/// Files with further hard links that a backup reads only once; others are read for each name.
+///
+/// Each takes about 200 bytes of memory, and 32 for each chunk.
 const FILES_MAX: usize = 200_000;
 /// Smaller files get only half of those entries, because they cost the least to read again.
 const LARGE_BYTES: u64 = 256 << 10;

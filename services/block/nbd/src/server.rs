@@ -1,4 +1,8 @@
 //! Accepts connections and shuts them down in order.
+//!
+//! The server has structured replies, block status in whole objects, trim, write zeroes, FUA, multiple connections and
+//! TLS. It has no extended headers, cache requests or resizing. If another client breaks its lock, the existing
+//! connections fail with `EIO`, and new ones work.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -18,7 +22,7 @@ use crate::{
     transmission,
 };
 
-/// Open connections; further clients wait to be accepted. Each holds at most 32 MiB of requests.
+/// Connections of an NBD server; further clients wait to be accepted. Each holds at most 32 MiB of requests.
 const CONNECTIONS_MAX: usize = 256;
 /// Time for a client to select an export.
 const NEGOTIATION_TIMEOUT: Duration = Duration::from_secs(60);

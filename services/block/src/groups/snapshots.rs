@@ -2,6 +2,9 @@
 //!
 //! The creator holds the exclusive locks of all members at one instant, and each lock until that image's snapshot
 //! exists. If the creator stalls or dies, a waiting writer fences it, and the group snapshot stays incomplete.
+//!
+//! The snapshot fails if a client keeps its lock, as `map --exclusive` does. A group snapshot with a protected part
+//! cannot be removed.
 
 use std::time::Duration;
 
@@ -22,7 +25,7 @@ use crate::{
 
 /// Snapshots of one group. They are all in one record.
 const SNAPSHOTS_MAX: usize = 128;
-/// How long the writers of some members wait for those of the others to finish their writes.
+/// How long a group snapshot waits for the writers of its images to pause.
 const PAUSE_MAX: Duration = Duration::from_secs(8);
 
 impl Group {

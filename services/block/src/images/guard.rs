@@ -1,4 +1,7 @@
 //! The guard that every front end applies before it sends a monitor command (decision 0341).
+//!
+//! It finds closed images by reading their headers, also in the trash. The command continues if a pool may not be read
+//! or does not reply for 10 s. `osd pool in-use` and `Cluster::command` see only open images.
 
 use client::{Cluster, CommandArguments, Error, ErrorKind, Result};
 use replies::{

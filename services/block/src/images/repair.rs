@@ -5,6 +5,8 @@
 //!
 //! A rebuilt object map must stay below 8 MiB. It takes 72 bytes per snapshot and GiB of data with the default object
 //! size.
+//!
+//! After the rebuild of an object map, diffs from existing snapshots contain all data.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,9 @@
 //!
 //! With `--force`, the end snapshot also keeps the image's other changes.
 //!
+//! A diff in a file is validated before the first write. A bad diff on standard input can leave part of its changes in
+//! the live image, until the complete diff is imported.
+//!
 //! Invariants
 //! 1. No existing snapshot changes.
 //! 2. The diff's end snapshot is created only after the whole diff was read and applied, and holds exactly the base

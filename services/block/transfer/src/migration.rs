@@ -4,6 +4,9 @@
 //! [`execute`] flattens it while clients use it, and [`commit`] removes the source. Each step can be repeated after an
 //! interruption.
 //!
+//! Until the flatten has ended, clients also need permission to read the source's pool. After an interrupted `prepare`,
+//! the source refuses writes until that step is repeated or aborted. Snapshots get new ids and creation times.
+//!
 //! Invariants
 //! 1. At most one of the two images accepts the writes of clients.
 //! 2. Both images are equal at [`MIGRATION_SNAPSHOT`]. The destination gets its name only after that snapshot.

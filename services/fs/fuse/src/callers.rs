@@ -1,4 +1,7 @@
 //! What `/proc` says about a calling thread. A thread outside the mount's PID namespace is not visible there.
+//!
+//! The kernel does not say which signal such a thread has received, so even SIGKILL does not end its wait. With `intr`,
+//! the thread gets `EINTR` 30 s after any signal, or `EIO` from a synchronous append.
 
 use std::{fs, path::Path, process, time::Duration};
 

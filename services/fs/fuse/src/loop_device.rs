@@ -1,4 +1,7 @@
 //! An empty block device for a `fuseblk` mount. Only that type receives `syncfs`, and makes `umount` wait (decision 0532).
+//!
+//! `sync` and `syncfs` reach such a mount from Linux 6.18 on, and any mount by root if the kernel offers
+//! `FUSE_HAS_SYNCFS`. Otherwise the flush of open files starts up to two seconds later.
 
 use std::{
     fs::{self, File},

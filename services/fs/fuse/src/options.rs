@@ -1,4 +1,11 @@
 //! Mount options, in the syntax of `mount -o` and fstab.
+//!
+//! A mount inherits `nowsync` from its volume unless it has `wsync`, `sync` or `ro`, and only if `syncfs` and `umount`
+//! can make its changes durable. Otherwise it warns, and still has no standby process. The setting does not apply to
+//! NFS, to the libraries, or to a subvolume below a mount of the root volume, and backups and mirrors do not copy it.
+//!
+//! With `nocache`, there is no readahead. Private mappings still use the page cache, and from Linux 6.5 on so do
+//! `sendfile`, `splice` and `copy_file_range`, unless the kernel has the fix 10bd6b329652.
 
 use std::collections::BTreeMap;
 

@@ -1,6 +1,10 @@
 //! The standby process, which keeps a mount alive when the serving process is killed (decision 0321).
 //!
 //! Its standard input is the FUSE device, and its standard output is the file of the mount's records.
+//!
+//! In a takeover, changes in flight fail with `EIO`. So do open files that were written in the last three seconds
+//! without a sync, had used locks or had no name. If any open file had used locks, all files that are open for writing
+//! fail.
 
 use std::{
     fs::File,

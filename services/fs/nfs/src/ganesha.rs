@@ -1,4 +1,7 @@
 //! One process of nfs-ganesha.
+//!
+//! The MDS keeps the locks of NFS 4 clients for up to five minutes while the server is down. A stopped server delays no
+//! other access, and a crashed one does so for at most the session timeout.
 
 use std::{
     env,

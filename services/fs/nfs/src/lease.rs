@@ -7,6 +7,9 @@
 //! | `lease` | `tenure`: a [`Tenure`] as JSON, changed by compare-and-swap. `renewals`: a counter. |
 //! | `nodeN_recov`, `nodeN_old` | The client records of tenure N, which Ganesha's backend `rados_kv` writes. |
 //!
+//! Ganesha 4.3 reads at most 1,024 client records reliably. A server whose host cannot take the floating address is not
+//! replaced.
+//!
 //! Invariants
 //! 1. A server ends its Ganesha before a standby may take over, on the two hosts' boot clocks.
 //! 2. A tenure has its own client records and session names, so a late Ganesha cannot change those of a successor.

@@ -1,4 +1,7 @@
 //! Advisory locks across clients. `fcntl` locks and `flock` locks are independent of each other.
+//!
+//! The kernel releases a `flock` or an open file description lock shortly after `close` has returned, whereas an
+//! explicit unlock is immediate.
 
 use std::{future::pending, pin::pin, time::Duration};
 

@@ -2,6 +2,13 @@
 //!
 //! Every request waits for the log entries before it. No change is deferred while a request is unfinished that
 //! changes inodes itself, so the cache is always the state on which the MDS will apply the next entry.
+//!
+//! These are never deferred: `link`, truncation, renames of directories, `RENAME_EXCHANGE`, `RENAME_WHITEOUT`, and
+//! changes of a directory or file that another mount caches. A rename to a new name does not wait for the file's data.
+//!
+//! If the pool fills up after a deferred `close`, the mount keeps the data until there is space. Meanwhile syncs and
+//! renames of the file fail with `ENOSPC`, and `umount` and other mounts wait. If an eviction loses a file's changes,
+//! the next `fsync` fails for the file and for each directory above it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +28,8 @@ use types::{Error, Time};
 use super::{Response, State, Volume, cache::Grant, is_change, log::Log, room::Room};
 use crate::Result;
 
-/// Entries of a directory that a change lists beforehand. In a larger one, it uses the names that programs have listed.
+/// Entries of a directory that a deferred change lists beforehand. In a larger one, each change needs a lookup unless a
+/// program has listed the directory.
 const LISTED_MAX: u64 = 4096;
 /// The inode numbers on each side of a changed file whose files of the same directory are leased with it.
 const NEIGHBOURS: Ino = 4096;

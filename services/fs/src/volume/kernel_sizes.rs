@@ -1,4 +1,7 @@
 //! The record of the sizes that the kernel may have of one file, or is about to apply (decision 0531). It does no I/O.
+//!
+//! If the kernel cannot learn a new size in time, a read fails with `EINTR` and a page fault with SIGBUS. `SEEK_END`
+//! can then return an earlier, larger size, which `fstat` does not.
 
 use std::{
     mem,

@@ -3,6 +3,10 @@
 //! Under a write grant no other client has pages, so a page is buffered whole. During a recall, other clients may have
 //! stored into the same page. The mount then collects its dirty pages together with their stored content, and
 //! afterwards writes only the bytes that differ. The MDS grants that write once all clients have collected theirs.
+//!
+//! Atomic instructions are atomic only within one host. If two hosts truncate a file at once, the second loses its
+//! unwritten stores, and its `msync` fails with `EIO`. Before Linux 6.6, a shared mapping of a file that was opened
+//! with `O_APPEND` fails with `ENODEV`.
 
 use std::{ops::Range, sync::Arc};
 

@@ -3,6 +3,9 @@
 //! The order is: the variables with a key, a web identity, the profile in the shared files, the container endpoint, and
 //! the instance metadata. Unlike the AWS tools, this reads a profile or the instance metadata only if the
 //! operator has selected it: a remote stores its key, which must not be a personal one by accident.
+//!
+//! A profile that uses SSO, `credential_process`, or `role_arn` without a web identity is refused. A profile without a
+//! key sets only the region.
 
 mod profile;
 mod role;

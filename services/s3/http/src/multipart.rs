@@ -11,7 +11,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 
 use crate::errors::{invalid_argument, refuse};
 
-/// Bytes of the headers of one part. A longer preamble may also be refused.
+/// Bytes of the headers of one field of a form. A longer preamble may also be refused.
 const HEADER_BYTES_MAX: usize = 4096;
 /// Bytes of a boundary (RFC 2046).
 const BOUNDARY_BYTES_MAX: usize = 70;

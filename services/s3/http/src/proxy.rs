@@ -1,4 +1,7 @@
 //! Connections to a server, directly or through the HTTP proxy that the environment names.
+//!
+//! The variables are `HTTPS_PROXY`, `HTTP_PROXY` and `ALL_PROXY`, and do not apply to the local host or to `NO_PROXY`.
+//! The proxy's own URL must begin with `http://`.
 
 use std::{
     io::{self, IoSlice},

@@ -1,4 +1,7 @@
 //! Request signatures of versions 2 and 4. The caller looks up the secret and supplies the time.
+//!
+//! Version 2 does not record the time of signing, so its URL or form is refused while the expiry is more than 7 days
+//! away.
 
 pub mod sigv2;
 pub mod sigv4;

@@ -9,9 +9,13 @@ use crate::{
     head::{Head, encode_component, parse_pairs},
 };
 
+/// Tags of an object, as on AWS.
 const TAGS_MAX: usize = 10;
+/// Tags of a bucket, as on AWS.
 const BUCKET_TAGS_MAX: usize = 50;
+/// Characters of a tag's key, as on AWS.
 const KEY_CHARACTERS_MAX: usize = 128;
+/// Characters of a tag's value, as on AWS.
 const VALUE_CHARACTERS_MAX: usize = 256;
 
 /// Values by key.

@@ -12,9 +12,9 @@ use s3s::{S3Error, S3ErrorCode, S3Result, xml};
 use crate::errors::refuse;
 
 pub const NAMESPACE: &str = "http://s3.amazonaws.com/doc/2006-03-01/";
-/// Levels of elements. The deepest document of S3 has seven.
+/// Levels of a request's XML. The deepest document of S3 has seven.
 const DEPTH_MAX: usize = 16;
-/// Elements of a document: enough for 10,000 parts with checksums.
+/// Elements of a request's XML: enough for 10,000 parts with checksums.
 const ELEMENTS_MAX: usize = 100_000;
 const ATTRIBUTES_MAX: usize = 8;
 

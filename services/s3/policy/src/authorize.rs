@@ -1,4 +1,6 @@
 //! The access decision. It follows AWS's policy evaluation logic and S3's rules for ACLs and object ownership.
+//!
+//! Unlike on AWS, the initiator of a multipart upload has no implicit right to list or abort it.
 
 use std::sync::Arc;
 

@@ -29,7 +29,7 @@ pub use topics::Topic;
 
 /// The name of the cluster-wide account. Its users are the other accounts, and its policies apply to all buckets.
 pub const CLUSTER_ACCOUNT: &str = "";
-/// Entities of one type in an account, except users.
+/// Groups, roles, managed policies or topics of an account, for each kind.
 const ENTITIES_MAX: usize = 1000;
 
 /// Limits on stored data. `None` is unlimited.

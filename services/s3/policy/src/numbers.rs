@@ -1,4 +1,7 @@
 //! Account numbers: the 12-digit ids of AWS, as a second spelling of an account's name (decision 0361).
+//!
+//! Owners in S3 replies, access logs and policy variables have the name. A name of 12 digits is its own number, which
+//! lets an account keep the id that it had on AWS.
 
 use crate::parse_arn;
 

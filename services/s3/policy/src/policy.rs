@@ -1,4 +1,6 @@
 //! Policy documents: their grammar, their limits, and what their statements say about one request.
+//!
+//! A policy counts as public if it allows `*` without a condition that fixes the account, the ARN or a narrow network.
 
 mod mistakes;
 
@@ -14,11 +16,11 @@ use crate::{
     pattern::Pattern,
 };
 
-/// Bytes of a document, as for a bucket policy on AWS.
+/// Bytes of a policy, as for a bucket policy on AWS.
 const BYTES_MAX: usize = 20 << 10;
-/// The deepest valid value is in a list of a key of an operator of a condition of a statement of a list.
+/// Levels of a policy's JSON. The deepest valid value is in the list of a condition's key.
 const DEPTH_MAX: usize = 6;
-/// Variables in a document. They multiply the cost of an evaluation.
+/// Variables in a policy. They multiply the cost of an evaluation.
 const VARIABLES_MAX: usize = 100;
 
 /// What a policy is attached to, which decides the elements that it must have.

@@ -13,7 +13,8 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::request::{Exchange, Request};
 
-/// Bytes of a value that a policy is evaluated against. It bounds the cost of wildcards.
+/// Bytes of a header or parameter that a policy can test. It bounds the cost of wildcards. `Referer` and `User-Agent`
+/// are cut to this length.
 const VALUE_BYTES_MAX: usize = 2048;
 const DAY_MS: u64 = 86_400_000;
 

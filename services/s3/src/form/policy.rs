@@ -1,4 +1,7 @@
 //! The signature and the policy of a form.
+//!
+//! The policy must have a condition for the bucket and for every field, except those of the signature, `submit` and
+//! `x-ignore-*`.
 
 use std::ops::RangeInclusive;
 

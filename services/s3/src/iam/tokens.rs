@@ -16,7 +16,7 @@ const VERSION: u8 = 1;
 const SECRET_KEY: &[u8] = b"s";
 /// Random bytes from which a token's own key is derived.
 const SALT_BYTES: usize = 24;
-/// Characters of a token. It must fit into the headers that proxies accept.
+/// Bytes of a session token. It must fit into the headers that proxies accept.
 const TOKEN_BYTES_MAX: usize = 12 << 10;
 
 /// The content of a token.

@@ -1,4 +1,7 @@
 //! Verification of OpenID Connect ID tokens (JWTs) against the keys that their issuer publishes.
+//!
+//! Keys are cached for 5 minutes. A token with an unknown key causes a new fetch, at most once in 10 s. Session tags
+//! come from the claim `https://aws.amazon.com/tags`.
 
 use std::{
     collections::HashMap,
@@ -14,7 +17,7 @@ use serde_json::Value;
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
-/// As on AWS.
+/// Bytes of a web identity token, as on AWS.
 const TOKEN_BYTES_MAX: usize = 20_000;
 /// How long an issuer's keys are used before they are fetched again.
 const KEYS_LIFETIME: Duration = Duration::from_secs(300);

@@ -1,5 +1,9 @@
 //! Translates the policies of another server into AWS's language, as the gateway evaluates it (decision 0740).
 //!
+//! For MinIO, `aws:userid` becomes `aws:username`, `s3:GetObject` gains `s3:GetObjectVersion`, and a user's `BUCKET/*`
+//! gains `BUCKET`. Variables other than MinIO's user name are not translated, and neither are external identities,
+//! radosgw's subusers, roles and tenants, or any principal but `*` of another S3 server.
+//!
 //! Invariants
 //! 1. Only what is known to have the same meaning is kept. Everything else is reported as a loss.
 //! 2. After a loss, an Allow applies to fewer requests than on the source, and a Deny to more.

@@ -1,4 +1,7 @@
 //! Reads a `ReplicationConfiguration`, whose structure the schema has checked.
+//!
+//! Overlapping rules for one destination must differ in `Priority`. Unlike on AWS, `SseKmsEncryptedObjects` is enabled
+//! by default.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -10,10 +13,10 @@ use s3_http::{
 use s3_store::replication::{Configuration, Destination, Rule};
 use s3s::{S3Error, S3ErrorCode, S3Result, dto, path::check_bucket_name};
 
-/// As on AWS.
+/// Replication rules of a bucket, as on AWS.
 const RULES_MAX: usize = 1000;
 const ID_BYTES_MAX: usize = 255;
-/// Each version records its progress toward each destination.
+/// Replication destinations of a bucket. Each version records its progress toward each of them.
 const DESTINATIONS_MAX: usize = 16;
 const TEXT_BYTES_MAX: usize = 1024;
 const LAG_MINUTES_DEFAULT: u32 = 15;

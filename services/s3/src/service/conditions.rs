@@ -1,4 +1,8 @@
 //! Conditional requests (RFC 9110, section 13).
+//!
+//! A conditional deletion can also compare the size and the modification time, which AWS has only for directory
+//! buckets. It fails on a delete marker if it names an ETag or `*`, and succeeds without a change if the version does
+//! not exist.
 
 use s3_http::{
     errors::{condition_failed, invalid_argument, not_implemented},

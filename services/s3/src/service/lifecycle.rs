@@ -18,7 +18,7 @@ use crate::{
     request::Request,
 };
 
-/// Bytes of an encoded configuration. Gateways read it with the bucket.
+/// Bytes of the stored lifecycle rules of a bucket. Gateways read them with the bucket.
 const STORED_BYTES_MAX: usize = 512 << 10;
 const SKIP_SMALL: &str = "all_storage_classes_128K";
 const MOVE_ALL: &str = "varies_by_storage_class";

@@ -40,9 +40,9 @@ use crate::{
     request::Request,
 };
 
-/// Parts of an upload: S3's own bound.
+/// Parts of an upload, as on AWS.
 const PARTS_MAX: i32 = 10_000;
-/// Bytes of every part but the last: S3's own bound.
+/// The smallest size of every part but the last, as on AWS.
 const PART_BYTES_MIN: u64 = 5 << 20;
 /// Versions of a key among which a repeated completion looks for its object.
 const RECENT_VERSIONS: u32 = 100;

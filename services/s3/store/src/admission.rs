@@ -15,6 +15,9 @@
 //!
 //! Each lookup and each index call of DeleteObjects counts as a small request.
 //!
+//! Anonymous requests count as one key, and so do the temporary credentials of an account. The memory does not cover
+//! listings, small bodies, incoming replication and the HTTP buffers, which only `--max-connections` bounds.
+//!
 //! Invariants
 //! 1. No request holds a permit of the window while it waits for its client or for a transfer slot.
 //! 2. A permit of the window counts for at most [`PERMIT_LIFETIME`], so an inactive PG cannot close the window.

@@ -55,7 +55,7 @@ const CACHED_MAX: usize = 10_000;
 const POSITION_BYTES_MAX: usize = 256;
 /// Settings that can neither free space nor stop writes. All others may use the reserve of a full cluster.
 const NO_REMEDIES: [&str; 5] = ["cors", "logging", "notification", "tags", "website"];
-/// Bytes of a change of settings that uses the reserve.
+/// Bytes of a change of a bucket's settings that still succeeds on a full cluster.
 const REMEDY_BYTES_MAX: usize = 64 << 10;
 /// Buckets of one user, as on AWS. They fit in one page of ListBuckets.
 pub const BUCKETS_OF_USER_MAX: usize = 10_000;

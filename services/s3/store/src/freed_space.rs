@@ -3,6 +3,9 @@
 //! Deleted data is freed after 20 s instead of five minutes while a pool has used 80 % of its space or quota. For a
 //! minute after a gateway has deleted 16 MiB or more, all gateways hold a request that finds no space for 18 s, and
 //! then reply `SlowDown` (503). An SDK's retries thus outlast the wait for the space.
+//!
+//! On a full pool, these can still be changed, because they can free space: lifecycle rules, policies, ACLs,
+//! versioning, quotas, storage classes, and the tags and locks of existing objects.
 
 use std::{collections::BTreeMap, time::Duration};
 

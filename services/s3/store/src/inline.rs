@@ -6,6 +6,9 @@
 //!
 //! An erasure-coded pool stores whole blocks of data and of parity, so the smallest objects take less space in the
 //! replicated index. They are inline in every storage class.
+//!
+//! With an erasure-coded pool, the inline size rises to the break-even size, such as 5,461 bytes for 4+2 with a stripe
+//! unit of 4 KiB. Nothing is inline if the data pool has a quota, and lifecycle transitions always write to the pool.
 
 use std::{
     sync::atomic::{
@@ -30,7 +33,7 @@ use crate::{
     timers::{pause, within},
 };
 
-/// The highest value of [`InlineOptions::object_bytes`].
+/// The highest value of the option `inline_object_bytes`.
 pub const OBJECT_BYTES_MAX: u64 = 16 << 10;
 /// Up to this size, a blob would save little or no metadata: it has an object's record, a checksum and an owner.
 const TINY_BYTES: u64 = 256;

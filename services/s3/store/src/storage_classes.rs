@@ -1,4 +1,6 @@
 //! Storage classes, and the pools that hold their data.
+//!
+//! The pool of a class has the application `rgw` with `use=storage-class`, which lets the gateways' keys use all of it.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 

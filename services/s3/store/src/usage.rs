@@ -5,6 +5,8 @@
 //! ```
 //! The records are derived from the indexes. They may be outdated or missing, and no deletion or quota depends on them.
 //! The keys of the omap of `outdated-usage` are the names of buckets that a process without workers has changed.
+//!
+//! A record lags by about 15 s, or longer for a large bucket. A bucket with a damaged index keeps its last measurement.
 
 use std::{
     collections::BTreeMap,

@@ -27,7 +27,7 @@ use crate::{
 
 /// Bytes in a user's name.
 pub(crate) const NAME_BYTES_MAX: usize = 64;
-/// Keys of one user: enough to replace one while the other is in use, many times over.
+/// Access keys of a user of `ika s3 user`.
 const KEYS_MAX: usize = 16;
 /// Characters of an access key, as AWS's have.
 const ACCESS_CHARACTERS: usize = 20;

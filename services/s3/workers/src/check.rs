@@ -9,7 +9,7 @@ use s3_store::{
 };
 
 const CHECKS_AT_ONCE: usize = 16;
-/// Damaged versions that a report names.
+/// Damaged versions that `ika s3 bucket check` names.
 const LISTED_MAX: usize = 10_000;
 
 /// What a check may change. The default is nothing.

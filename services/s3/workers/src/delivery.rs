@@ -25,6 +25,7 @@ pub(crate) const DELIVERIES_AT_ONCE: usize = 64;
 /// Of those, to one server. A slow server cannot occupy them all.
 const DELIVERIES_PER_SERVER: usize = 8;
 const RETRY_MS_MIN: u64 = 1000;
+/// The longest pause between two attempts to deliver an event.
 const RETRY_MS_MAX: u64 = 300_000;
 /// An event that has not been delivered for this long is dropped.
 const LIFETIME_MS: u64 = 7 * 86_400_000;

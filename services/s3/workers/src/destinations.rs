@@ -2,6 +2,8 @@
 //! destinations that the operator allows. By default there are none.
 //!
 //! The list is stored in the users' object: `d<purpose> <prefix>` holds a [`Destination`].
+//!
+//! The list is checked before every request. Redirects are not followed, and proxies are not used.
 
 use std::{
     collections::BTreeMap,

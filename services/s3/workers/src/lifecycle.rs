@@ -10,6 +10,8 @@
 //! When the rules are changed or removed, a running batch of up to 256 deletions still finishes.
 //!
 //! Gateways share the buckets, and another gateway continues the pass of a dead one within a minute.
+//!
+//! An action that fails is logged, and tried again in the next pass.
 
 use std::sync::Arc;
 

@@ -6,6 +6,9 @@
 //! A pass begins only when all gateways know the new pool. So each writer looks the pool up again after its index
 //! update, in [`follow_storage_class`] or [`begin_upload`]: either the writer sees the new pool, or the pass sees the
 //! update.
+//!
+//! A move fails while a multipart upload that began earlier is in progress, and its job is then repeated. A writer that
+//! cannot move its own data reports an error, and its object stays in the old pool.
 
 use std::sync::Arc;
 

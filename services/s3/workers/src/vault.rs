@@ -1,4 +1,7 @@
 //! The client of Vault's transit engine.
+//!
+//! A gateway calls Vault when it first needs the master key, and again after a rotation. It reads the token file for
+//! every call, so that Vault Agent can renew the token.
 
 mod token;
 

@@ -1,4 +1,7 @@
 //! What a new map does to the stored data: how much moves, whether it fits, and what the cluster then survives.
+//!
+//! The figures assume that the PGs of a pool have equal sizes. They omit what the balancer and a new `pg_num` move
+//! later.
 
 use std::{collections::BTreeMap, sync::Arc};
 

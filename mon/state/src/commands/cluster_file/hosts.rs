@@ -22,7 +22,7 @@ use crate::{
     planning::view::{below, check_room},
 };
 
-/// The disks of one host.
+/// Disks of one host in a cluster file.
 const DEVICES_MAX: usize = 256;
 const PATH_BYTES_MAX: usize = 200;
 

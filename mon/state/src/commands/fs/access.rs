@@ -1,4 +1,6 @@
 //! Grants clients access to volumes. The MDS capability guards the metadata, and the OSD capability the file data.
+//!
+//! Removing a subvolume revokes its grants.
 
 use auth::{Capabilities, KeyringEntry, MdsCapabilities, OsdCapabilities, Service, VolumeAccess};
 use map::fs::{FsMap, Volume};

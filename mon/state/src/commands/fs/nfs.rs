@@ -21,7 +21,7 @@ use crate::{
     planning::view,
 };
 
-/// Maximum number of exports of all cluster ids together.
+/// NFS exports of a cluster.
 const EXPORTS_MAX: usize = 1024;
 /// Maximum number of addresses and networks of one export.
 const CLIENTS_MAX: usize = 256;

@@ -1,6 +1,9 @@
 //! `protection set --erasure`: chooses the code, and prepares the pools between which the S3 data then moves.
 //!
 //! The monitors move no objects. They record in [`Stage`] where the data belongs, and a job moves it.
+//!
+//! The pool of `STANDARD` is converted only if the operator has chosen neither that pool nor the rule of `.s3.data`.
+//! Storage classes with a pool of their own are left alone.
 
 use std::sync::Arc;
 

@@ -1,4 +1,8 @@
 //! Stores the operator's goal, together with the rules, sizes and pools that it needs and the hardware allows now.
+//!
+//! The automatic goal `disk` needs two disks with OSDs, and two with the monitors' keys. From `host` up, a goal is met
+//! only if the monitors keep their quorum too. An automatic goal is judged on the managed pools, and a goal of the
+//! operator on all pools.
 
 use protection::Goal;
 use types::Result;

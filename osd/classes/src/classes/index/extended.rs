@@ -30,7 +30,10 @@ const OUTBOX: u8 = b'o';
 const EXAMINED_MAX: usize = 20_000;
 /// Records that a search reads first after a seek. The number doubles while the search skips nothing.
 const RECORDS_AFTER_SEEK: usize = 16;
-/// The size to which updates may grow one group.
+/// Versions, delete markers and parts of one S3 key. They share one leaf of the index, whose recovery takes longer as
+/// it grows.
+///
+/// In any extended index, this is the size to which updates may grow one group.
 pub const GROUP_MAX: Usage = Usage { keys: 1_000_000, bytes: 256 << 20 };
 
 /// Sums that updates change together with the entries.

@@ -8,9 +8,9 @@ use types::{ClientId, Epoch, Error, ErrorCode, PoolId, Result, SnapshotId};
 use super::{FORMAT, NAME_BYTES_MAX, check_name, decode_record, sharing::SHARED_FORMAT};
 use crate::{Call, encode_json};
 
-/// Base-2 logarithms of the permitted object sizes: 4 KiB to 32 MiB.
+/// The size of an image's objects as a power of two, which is 4 KiB to 32 MiB.
 pub const ORDERS: RangeInclusive<u8> = 12..=25;
-/// Bytes in an image: 1 EiB.
+/// Bytes in an image.
 pub const SIZE_MAX: u64 = 1 << 60;
 /// Snapshots of one image, including removed snapshots that still have clones.
 pub const SNAPSHOTS_MAX: usize = 1000;
@@ -21,8 +21,11 @@ pub const METADATA_PREFIX: &str = "meta/";
 /// Prefix of the omap keys that hold a [`ChildLink`].
 pub const CHILD_PREFIX: &str = "child/";
 
+/// Metadata keys of an image.
 const METADATA_KEYS_MAX: u32 = 1000;
+/// Bytes in a metadata value of an image.
 const METADATA_VALUE_BYTES_MAX: usize = 64 << 10;
+/// Clones of one snapshot.
 const CHILDREN_MAX: u32 = 100_000;
 
 /// Everything about an image except its name, its metadata and its data.

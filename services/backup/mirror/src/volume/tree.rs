@@ -6,7 +6,7 @@ use client::{Error, Result};
 use filesystem::{Attr, Credentials, FileKind, FileSystem, InodeId};
 use futures::{StreamExt, TryStreamExt, stream};
 
-/// A sync needs about 1.5 KiB of memory for each.
+/// Inodes of a mirrored volume. A sync needs about 1.5 KiB of memory for each.
 const INODES_MAX: usize = 10_000_000;
 /// Half of what a session allows.
 const REQUESTS_AT_ONCE: usize = 32;

@@ -1,4 +1,8 @@
 //! A repository in a bucket of any S3 service, with retries.
+//!
+//! Extending object lock costs one request for each 16 MiB of a backup, and its failure fails the backup. Without the
+//! right to read the lock configuration, no lock is extended, and the backup warns. If the bucket later loses its
+//! default retention, backups fail until `ika remote add --replace`.
 
 use std::{
     fmt,
@@ -40,7 +44,7 @@ const RATE_MIN: u64 = 32 << 10;
 
 /// A page of a listing has about 1 MiB.
 const DOCUMENT_BYTES_MAX: usize = 8 << 20;
-/// The files of one directory: 160 TiB of packs.
+/// Files in one directory of an S3 remote, which thus holds about 160 TiB.
 const FILES_MAX: usize = 10_000_000;
 
 const RETENTION: &[(&str, &str)] = &[("retention", "")];

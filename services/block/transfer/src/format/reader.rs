@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, BufReader};
 use super::records::{DIFFS_BANNER, DiffHeader, EXPORT_BANNER, ExportHeader, Version};
 use crate::change::{CHUNK_BYTES, Change};
 
-/// Bytes of a snapshot name or a metadata key.
+/// Bytes of a snapshot's name or a metadata key in a diff or an export file.
 const NAME_BYTES_MAX: u64 = 4096;
 /// Bytes of all metadata records of an export file.
 const METADATA_BYTES_MAX: u64 = 16 << 20;

@@ -2,6 +2,8 @@
 //!
 //! A copy has its original's token. A copy is removed only if both images have a record of it, so a snapshot stays that
 //! the primary never had, or has lost by a return to an earlier state.
+//!
+//! A snapshot that only the secondary has is kept. If its name is needed, it becomes `NAME.local-ID`.
 
 use std::collections::BTreeSet;
 

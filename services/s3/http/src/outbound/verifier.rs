@@ -1,6 +1,9 @@
 //! Verifies a server's certificate as rustls does, and also accepts one that is itself among the trusted certificates.
 //!
 //! rustls refuses the usual self-signed certificate, because `openssl req -x509` marks it as a certificate authority.
+//!
+//! Such a certificate must still be within its validity period and have the host in its `subjectAltName`. Its extended
+//! key usage is not checked. `AWS_CA_BUNDLE` is not read.
 
 use std::{error::Error as StdError, io, sync::Arc};
 

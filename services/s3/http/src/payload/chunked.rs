@@ -13,7 +13,7 @@ use s3s::{S3Error, S3ErrorCode, S3Result};
 use super::{Trailers, incomplete};
 use crate::{errors::refuse, signature::sigv4::ChunkVerifier};
 
-/// Bytes of a chunk's header line, and of all trailers together.
+/// Bytes of a chunk's header line in an `aws-chunked` body, and of all its trailers together.
 const TEXT_BYTES_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,9 @@
 //! The IAM calls of an administrator, which address both its own account and the cluster-wide one (decision 0540).
 //!
+//! A `UserName` that is an account addresses the cluster-wide account. If an IAM user has that name too, UpdateUser,
+//! DeleteUser and the calls on access keys reach that user. Other names mean the cluster-wide entity if there is one. A
+//! `Deny` that is attached to an account binds even its root user.
+//!
 //! Invariants
 //! 1. A call changes one account.
 //! 2. A call that names an entity of the cluster-wide account, and is valid there, addresses that account.

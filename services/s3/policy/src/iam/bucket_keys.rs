@@ -1,4 +1,8 @@
 //! Keys for one bucket or prefix. Each is an IAM user with the path `/keys/` and one generated policy.
+//!
+//! No such key may list buckets, change the bucket's settings, grant access with an ACL, set locks, or delete a version
+//! by its id. With a prefix, a listing must ask for that prefix, and HeadBucket is refused. The key stops working when
+//! the bucket gets another owner.
 
 use std::sync::Arc;
 

@@ -7,7 +7,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use super::SharedPolicy;
 use crate::{Caller, Policy, PolicyKind, element, text_element};
 
-/// Tags of an entity or a session.
+/// Tags of a user, a role, a policy or a session.
 pub(super) const TAGS_MAX: usize = 50;
 
 /// A refused call.

@@ -1,4 +1,8 @@
 //! Temporary credentials (STS), and how credentials become a [`Caller`].
+//!
+//! GetSessionToken needs a permanent key, and its credentials cannot call IAM. They last for 15 minutes to 36 hours, or
+//! at most an hour for a root user. The session of a role lasts for an hour by default, and at most for the role's
+//! `MaxSessionDuration`. The policies of a session's role or user are looked up for each request.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! Finds mistakes that would silently disable a statement. A new policy with one is refused; a stored one still loads.
+//!
+//! Such mistakes include an unknown S3 action or condition key, a `Deny` that names another bucket or whose action fits
+//! none of its resources, and an `Allow` of which no action fits. A restore or a migration keeps such an `Allow`.
 
 use super::{Policy, PolicyKind, Selection, Statement};
 use crate::{

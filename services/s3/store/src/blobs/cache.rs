@@ -1,5 +1,7 @@
 //! A gateway's cache of stripe data that clients download repeatedly.
 //!
+//! Data is cached once the same range has been downloaded twice within five minutes.
+//!
 //! Invariants
 //! 1. An entry is the result of one verified read. The bytes under a tag never change, so no entry becomes wrong.
 //! 2. A request reaches the cache only through the index, so a deleted or replaced version is never served.

@@ -22,8 +22,9 @@ use super::{
 };
 use crate::{StoreError, StoreResult, objects::records::random, options::Shared};
 
+/// Bytes in the name of an encryption key.
 const NAME_BYTES_MAX: usize = 128;
-/// Versions of all keys together. The keyring is one record.
+/// Versions of all named encryption keys together. The keyring is one record.
 const VERSIONS_MAX: usize = 4000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

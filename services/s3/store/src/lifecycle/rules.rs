@@ -1,4 +1,7 @@
 //! Lifecycle rules, and which action they prescribe for a version. Nothing here does I/O or reads a clock.
+//!
+//! The age of a noncurrent version counts from the creation of its successor. If several actions are due, a deletion
+//! wins over a transition, and the later transition over the earlier.
 
 use serde::{Deserialize, Serialize};
 

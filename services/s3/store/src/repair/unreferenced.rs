@@ -6,6 +6,9 @@
 //! Parts that were uploaded to a bucket of release 1 or 2 are never listed. Neither is data that has lost its first
 //! stripe object.
 //!
+//! Data is skipped while its gateway could still add a reference, which covers about the last 1,000 writes of a running
+//! gateway. Data that was deleted in the last five minutes is listed until the garbage is collected.
+//!
 //! Invariants
 //! 1. A blob is listed first, the write-intent records are read next, and its index last. A blob that no record covers
 //!    then has had its last chance of a reference, and a reference never moves to another key.

@@ -9,6 +9,10 @@
 //! end-16 the MD5 digest of that data
 //! ```
 //! The reply is a [`Receipt`]. Every step may be repeated, delayed or reordered.
+//!
+//! If two sites change one version, the later change of tags or of a legal hold wins. The longer retention wins, unless
+//! it would end a compliance retention. A version that has waited 30 days for its destination becomes `FAILED`. A
+//! resync skips the versions that were deleted at the destination in the last 32 days, so only a new bucket gets those.
 
 use client::classes::s3_index::Tag;
 use serde::{Deserialize, Serialize};
