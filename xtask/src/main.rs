@@ -12,6 +12,8 @@ mod nightly;
 mod operator;
 mod perl;
 mod python;
+#[cfg(test)]
+mod reference;
 mod release;
 mod simulator;
 mod steps;

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use super::{Findings, links::collect_pages, workspace::relative};
 
 /// Written words of the users' manual. Lower it when a subject has left the manual.
-const MANUAL_WORDS_MAX: usize = 79_677;
+const MANUAL_WORDS_MAX: usize = 49_500;
 
 /// Words of the newest release in the changelog.
 const RELEASE_WORDS_MAX: usize = 600;
