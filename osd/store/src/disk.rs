@@ -10,7 +10,6 @@ mod allocation_log;
 mod allocator;
 mod backlog;
 mod bitmap;
-mod budget;
 mod cache;
 mod cached;
 mod changes;

@@ -7,13 +7,19 @@ use super::{
 };
 
 /// The package and the name of each guarded type.
-const GUARDED: [(&str, &str); 9] = [
+const GUARDED: [(&str, &str); 15] = [
     ("ika-osd-pg", "Pg"),
     ("ika-osd-pg", "Metadata"),
     ("ika-osd-state", "Osd"),
     ("ika-osd-state", "PgTable"),
     ("ika-osd-state", "Space"),
     ("ika-osd-state", "Boot"),
+    ("ika-store", "Intake"),
+    ("ika-store", "Journal"),
+    ("ika-store", "Pacing"),
+    ("ika-store", "WriteBack"),
+    ("ika-store", "Space"),
+    ("ika-store", "Caches"),
     ("ika-fs", "Session"),
     ("ika-fs", "LeaseTable"),
     ("ika-fs", "WriteBack"),

@@ -183,11 +183,16 @@ impl Engine {
         self.end_growth();
         let (moment, packs, parts, groups) = {
             let state = self.state();
-            if state.tail_sequence != state.next_sequence || !state.pending_free.is_empty() {
+            if state.journal.tail().sequence != state.journal.next_sequence() || state.space.awaits_trim() {
                 return Err(Error::internal("the allocation map was saved while writes were in progress"));
             }
-            let moment = Moment { generation: self.generation, sequence: state.applied_through };
-            (moment, state.packs, state.allocator.word_count().div_ceil(PART_WORDS), state.shared.group_numbers())
+            let moment = Moment { generation: self.generation, sequence: state.journal.applied_through() };
+            (
+                moment,
+                state.space.packs(),
+                state.space.allocator().word_count().div_ceil(PART_WORDS),
+                state.space.shared().group_numbers(),
+            )
         };
         if self.end_allocation_log() {
             return self.keys.flush();
@@ -210,13 +215,13 @@ impl Engine {
             Ok(())
         };
         for part in 0..parts {
-            let words = self.state().allocator.words(part * PART_WORDS, PART_WORDS);
+            let words = self.state().space.allocator().words(part * PART_WORDS, PART_WORDS);
             if let Some(words) = words {
                 put(bitmap_key(u32::try_from(part).expect("a part is 1 GiB of a device")), words)?;
             }
         }
         for group in groups {
-            let counts = self.state().shared.group(group);
+            let counts = self.state().space.shared().group(group);
             put(shared_key(group), counts)?;
         }
         let header = encode_header(&self.current_layout(&self.state()), moment, packs, crc.finalize());

@@ -69,7 +69,7 @@ impl Unlogged {
         }
     }
 
-    fn take(&mut self, through: u64, packs: &mut PackTotals) -> References {
+    pub fn take(&mut self, through: u64, packs: &mut PackTotals) -> References {
         let mut references = References::default();
         while let Some((_, (run, change))) = self.references.pop_front_if(|(sequence, _)| *sequence <= through) {
             references.add(run, change);
@@ -306,7 +306,7 @@ impl Engine {
     /// Writes the batch of the records up to `through`, together with their entries in the log.
     pub fn write_with_allocation(&self, batch: Vec<KeyChange<&[u8]>>, through: u64) -> Result<()> {
         let mut log = self.allocation_log();
-        let references = self.state().unlogged.take(through, &mut log.packs);
+        let references = self.state().space.take_unlogged(through, &mut log.packs);
         log.sequence = through;
         let entries = log.plan(references);
         let mut batch = batch;

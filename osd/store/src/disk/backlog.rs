@@ -11,14 +11,11 @@ use bytes::Bytes;
 use types::Result;
 
 use super::{
-    allocator::runs_of,
     checkpoint::{UNITS_MAX, WAITING_UNIT_BYTES},
     engine::Engine,
     replay::{EngineMemory, FoundGroup, Journal, Journaled},
     ring_reader::RingReader,
     staging::UNIT_LENGTH,
-    state::PendingFree,
-    superblock::Superblock,
 };
 use crate::{device::AlignedBuffer, object_store::UNIT_BYTES};
 
@@ -126,18 +123,12 @@ impl Journal<'_> {
 }
 
 impl Engine {
-    /// Continues the journal that begins at the tail of `superblock`. It must precede every allocation.
-    pub(super) fn adopt(&self, backlog: Backlog, superblock: &Superblock) {
-        let Backlog { blocks, referenced: mut freed } = backlog;
+    /// Continues the write-back of a replayed journal. It must precede every allocation.
+    pub(super) fn adopt(&self, Backlog { blocks, referenced }: Backlog) {
         let mut state = self.state();
-        let (sequence, count) = (state.applied_through, blocks.len());
-        (state.tail_position, state.tail_sequence) = (superblock.tail_position, superblock.tail_sequence);
-        for (place, bytes) in blocks {
-            state.unwritten.add(place, sequence, bytes);
-        }
-        freed.retain(|place| state.allocator.contains(*place) && state.allocator.set_used(*place));
-        state.unreleased_units += freed.len() as u64;
-        state.pending_free.push_back(PendingFree { sequence, runs: runs_of(&mut freed) });
+        let (sequence, count) = (state.journal.applied_through(), blocks.len());
+        state.write_back.adopt(sequence, blocks);
+        state.space.withhold_until_trimmed(sequence, referenced);
         drop(state);
         tracing::info!(blocks = count, "the journal's blocks are written back after the start");
         self.begin_sweep(count);

@@ -8,7 +8,12 @@
 use types::Result;
 
 use super::{
-    allocator::Run, engine::Engine, replay::write_both, staging::UNIT_LENGTH, state::State, superblock::Superblock,
+    allocator::Run,
+    engine::Engine,
+    replay::write_both,
+    staging::UNIT_LENGTH,
+    state::{State, Tail},
+    superblock::{Layout, Superblock},
 };
 use crate::{key_value::KeyValueUsage, object_store::UNIT_BYTES};
 
@@ -53,27 +58,23 @@ impl Engine {
 
     /// Wakes the checkpoint's thread when there is work for it, once.
     pub fn wake_checkpoint(&self, state: &mut State) {
-        if !state.checkpoint_woken && self.wants_checkpoint(state) {
-            state.checkpoint_woken = true;
+        if !state.write_back.is_thread_woken() && self.wants_checkpoint(state) {
+            state.write_back.set_thread_woken(true);
             self.signals.checkpoint.notify_one();
         }
     }
 
     /// What the checkpoint thread should do now.
     pub fn checkpoint_scope(&self, state: &State) -> Option<Scope> {
-        if state.refusal.is_some() || state.durable_through < state.tail_sequence {
+        let State { journal, write_back, space, .. } = state;
+        let is_idle = write_back.is_idle();
+        if state.refusal.is_some() || !journal.has_untrimmed_records() {
             None
-        } else if (state.is_slow || state.sweep.is_some()) && !state.is_idle && !state.wants_release(false) {
-            self.wants_slice(state).then_some(Scope::Slice)
-        } else if state.ring_used() > self.layout.ring_bytes / 2
-            || state.wants_release(state.is_idle)
-            || (state.is_idle && state.has_long_replay())
-        {
+        } else if (state.pacing.is_slow() || write_back.is_sweeping()) && !is_idle && !space.wants_release(false) {
+            write_back.wants_slice(journal).then_some(Scope::Slice)
+        } else if journal.is_over_half_full() || space.wants_release(is_idle) || (is_idle && state.has_long_replay()) {
             Some(Scope::Trim)
-        } else if state.is_idle
-            || state.new_units > NEW_UNITS_MAX
-            || state.unwritten.version_count() * WAITING_UNIT_BYTES > self.write_back_bytes
-        {
+        } else if write_back.is_due() {
             Some(Scope::WriteBack)
         } else {
             None
@@ -82,7 +83,7 @@ impl Engine {
 
     /// Does it, for all that is durable now. A failure makes the store refuse everything.
     pub fn step_checkpoint(&self, scope: Scope) {
-        if scope != Scope::Slice || self.state().sweep.is_none() {
+        if scope != Scope::Slice || !self.state().write_back.is_sweeping() {
             self.step_apply();
         }
         let _gate = self.checkpoint_gate.lock().expect("a panic in a step is a broken invariant");
@@ -96,7 +97,7 @@ impl Engine {
         if scope != Scope::Slice {
             self.continue_sweep(scope)?;
         }
-        if self.state().sweep.is_none() {
+        if !self.state().write_back.is_sweeping() {
             self.begin_sweep(0);
         }
         let Some(target) = self.continue_sweep(scope)? else { return Ok(()) };
@@ -104,7 +105,7 @@ impl Engine {
             Scope::Slice => {
                 let state = self.state();
                 // After a crash, the journal's scattered blocks must fit the memory (`backlog.rs`).
-                state.ring_used() > self.layout.ring_bytes / 2 || (state.has_long_replay() && !state.database_full)
+                state.journal.is_over_half_full() || (state.has_long_replay() && !state.space.is_database_full())
             }
             Scope::WriteBack => false,
             Scope::Trim => true,
@@ -117,54 +118,42 @@ impl Engine {
         self.keys.flush()?;
         self.trim(target)?;
         let free_bytes = self.keys.usage()?.free_bytes;
-        self.state().note_database_space(free_bytes);
+        self.state().space.note_database_space(free_bytes);
         Ok(())
+    }
+
+    /// The next superblock, with this end of the data area and this tail.
+    pub(super) fn superblock(&self, state: &State, layout: Layout, tail: Tail) -> Superblock {
+        Superblock {
+            identity: self.identity,
+            layout,
+            generation: self.generation,
+            writes: state.journal.superblock_writes(),
+            tail_position: tail.position,
+            tail_sequence: tail.sequence,
+            flushed_through: state.journal.durable_through(),
+        }
     }
 
     /// Moves the ring's tail past all groups up to the target, and frees what they freed.
     fn trim(&self, target: u64) -> Result<()> {
         let superblock = {
             let state = self.state();
-            let last = state.groups.iter().take_while(|group| group.sequence_last <= target).last();
-            Superblock {
-                identity: self.identity,
-                layout: self.current_layout(&state),
-                generation: self.generation,
-                writes: state.superblock_writes,
-                tail_position: last.map_or(state.tail_position, |group| group.end_position),
-                tail_sequence: last.map_or(state.tail_sequence, |group| group.sequence_last + 1),
-                flushed_through: state.durable_through,
-            }
+            self.superblock(&state, self.current_layout(&state), state.journal.tail_after(target))
         };
         // Either copy must find the journal after the freed part of the ring is overwritten.
         write_both(&*self.device, superblock.clone())?;
         let mut state = self.state();
-        state.untrimmed_extents = 0;
-        state.superblock_writes += 2;
-        state.tail_position = superblock.tail_position;
-        state.tail_sequence = superblock.tail_sequence;
-        state.certain_through = state.certain_through.max(superblock.flushed_through);
-        while state.groups.front().is_some_and(|group| group.end_position <= superblock.tail_position) {
-            state.groups.pop_front();
-        }
-        let mut freed = Vec::new();
-        while state.pending_free.front().is_some_and(|freed| freed.sequence < superblock.tail_sequence) {
-            let Some(record) = state.pending_free.pop_front() else { break };
-            freed.extend(record.runs);
-        }
+        state.write_back.note_trimmed();
+        state.journal.trim(&superblock);
+        let mut freed = state.space.take_trimmed(superblock.tail_sequence);
         // Whoever takes a unit may write to it at once, so the device is told before anybody can.
-        if state.discards {
+        if state.space.discards() {
             drop(state);
             self.discard(&mut freed);
             state = self.state();
         }
-        if let Some(growth) = &mut state.growth {
-            growth.has_freed |= !freed.is_empty();
-        }
-        for run in freed {
-            state.unreleased_units -= run.count;
-            state.allocator.free(run);
-        }
+        state.space.release(freed);
         self.wake_checkpoint(&mut state);
         Ok(())
     }
@@ -189,7 +178,7 @@ impl Engine {
             left -= count;
             if let Err(error) = self.device.discard(run.first * UNIT_BYTES, count * UNIT_BYTES) {
                 tracing::warn!(device = self.device.name(), %error, "the device rejected a discard; disabling discards");
-                self.state().discards = false;
+                self.state().space.set_discards(false);
                 return;
             }
         }

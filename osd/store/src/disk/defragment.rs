@@ -84,17 +84,26 @@ fn plan_rewrites(units: &[Unit], is_pinned: impl Fn(usize) -> bool) -> Vec<Vec<R
     rewrites
 }
 
+/// Which reads rewrite the fragmented ranges that they find.
+#[derive(Debug, Default)]
+pub(crate) struct Defragmentation {
+    /// Whether a read of stored bytes does, such as that of a deep scrub. Without it, no read does.
+    pub is_enabled: bool,
+    pub is_for_clients: bool,
+    /// The fragmented reads of clients that are still to be skipped after a rewrite that could move nothing.
+    pub pause: u32,
+}
+
 impl State {
     fn may_defragment(&self) -> bool {
-        self.defragments
-            && self.refusal.is_none()
-            && !self.closing
-            && !self.database_full
+        self.defragmentation.is_enabled
+            && self.refusal_of_changes().is_none()
+            && !self.space.is_database_full()
             // A change that is being prepared may have loaded the object's old segments.
-            && self.is_prepared()
-            && self.pending_runs.len() < PENDING_MAX
+            && self.intake.is_prepared()
+            && self.write_back.pending_run_count() < PENDING_MAX
             // Only a rewrite has no callback.
-            && self.journal_queue.iter().filter(|record| record.done.is_none()).count() < PENDING_MAX
+            && self.journal.queued().iter().filter(|record| record.done.is_none()).count() < PENDING_MAX
     }
 }
 
@@ -132,12 +141,12 @@ impl Staging {
             let unit = units[index];
             let holders = self.objects.iter().filter(|object| object.unit(data.first + index as u64) == unit).count();
             let change = self.effects.references.get(&unit.place).copied().unwrap_or(0);
-            usize::try_from(1 + i64::from(sources.state.shared.further(unit.place)) + change) != Ok(holders)
+            usize::try_from(1 + i64::from(sources.state.space.shared().further(unit.place)) + change) != Ok(holders)
         };
         for ranges in plan_rewrites(&units, is_pinned) {
             let moved: Vec<usize> = ranges.into_iter().flatten().collect();
             let count = moved.len() as u64;
-            if !sources.state.has_room_to_move(count) || !sources.state.allocator.seek_run(count) {
+            if !sources.state.space.has_room_to_move(count) || !sources.state.space.seek_run(count) {
                 continue;
             }
             let rows = moved.chunk_by(|one, next| one + 1 == *next).flat_map(|row| row.chunks(SEGMENT_UNITS));
@@ -180,11 +189,11 @@ impl Engine {
             return false;
         }
         let (reads, mut state) = (count_reads(places), self.state());
-        if reads <= if state.is_slow { SLOW_CLIENT_READS_MAX } else { CLIENT_READS_MAX } {
+        if reads <= if state.pacing.is_slow() { SLOW_CLIENT_READS_MAX } else { CLIENT_READS_MAX } {
             return false;
         }
-        state.defragment_pause = state.defragment_pause.saturating_sub(1);
-        state.defragments_for_clients && state.defragment_pause == 0
+        state.defragmentation.pause = state.defragmentation.pause.saturating_sub(1);
+        state.defragmentation.is_for_clients && state.defragmentation.pause == 0
     }
 
     /// `data` are the verified bytes at `offset`, from a read that found the object's change counter at `changes`.
@@ -217,21 +226,21 @@ impl Engine {
             let window = data.take(window_units);
             self.look_up_in(self.state(), object, ReadTier::Disk, |Sources { state, loaded, .. }| {
                 // The clones have the same change counter.
-                if !state.may_defragment() || state.changes_of(object) != changes {
+                if !state.may_defragment() || state.caches.changes_of(object) != changes {
                     return Err(Error::retry("the object has changed, or the store is busy").into());
                 }
-                let mut staging = Staging::new(state.next_sequence, false, None);
+                let mut staging = Staging::new(state.journal.next_sequence(), false, None);
                 let mut sources = Sources { state, keys: Some(&*self.keys), loaded, lending: Lending::Refused };
                 staging.stage_family(&family, &window, &mut sources)?;
                 let applied = staging.rewrite(&window, &mut sources);
                 if staging.effects.allocated.is_empty() {
-                    sources.state.defragment_pause = PAUSE_READS;
+                    sources.state.defragmentation.pause = PAUSE_READS;
                     return applied;
                 }
                 let record = staging.conclude(applied, &mut sources)?;
-                sources.state.journal_queue.push_back(record);
-                sources.state.defragment_pause = 0;
-                changes = sources.state.changes_of(object);
+                sources.state.journal.push(record);
+                sources.state.defragmentation.pause = 0;
+                changes = sources.state.caches.changes_of(object);
                 Ok(())
             })?;
             self.wake_journal(self.state());

@@ -9,27 +9,21 @@
 //! Locks: the gates of the steps, taken in the order prepare, journal, apply, checkpoint; then the state's lock, held
 //! for lookups in memory and bookkeeping only; callbacks run outside of all locks but gates.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Condvar, Mutex, MutexGuard},
-};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use types::{Error, ObjectId, Result, StoreCounts, StoreUsage, Transaction};
 
 use super::{
-    allocation::Allocation,
-    allocation_log::{AllocationLog, Unlogged},
-    budget::CacheBudget,
+    allocation_log::AllocationLog,
     fullness::Fullness,
     group::Record,
-    growth::Urgency,
     keys::{config_key, header_key, link_count_key, omap_range, prefix_range, segment_key},
     object::Segment,
     pack::Packer,
     sources::{Lending, Loaded, Need, Sources, Stop, header_or_none, missing_segment},
     staging::{Staging, UNIT_LENGTH},
-    state::{CHANGE_COUNTERS, Change, Durable, State, Submission},
+    state::{Change, Durable, State, Submission, Urgency},
     superblock::{Identity, Layout},
     warm::warm_writes,
 };
@@ -75,8 +69,6 @@ pub(crate) struct Engine {
     pub generation: u64,
     /// As it was when the store was opened. The data area of a growing store ends at [`Self::current_layout`].
     pub layout: Layout,
-    /// Memory taken by units that wait to be written back at which that begins.
-    pub write_back_bytes: usize,
     /// Bytes of durable records with which carrying them out begins at once.
     pub apply_batch_bytes: usize,
     pub state: Mutex<State>,
@@ -110,8 +102,7 @@ impl Engine {
     /// Takes several, and only then lets the journal have them. A caller that then waits may make them durable itself.
     pub fn submit_together(&self, transactions: Vec<(Transaction, CommitCallback)>, then: Then) {
         let mut state = self.state();
-        let first = state.next_sequence;
-        state.turn_began_at = Some(first);
+        let first = state.journal.begin_turn();
         if transactions.len() > 1 {
             warm_writes(&state, transactions.iter().map(|(transaction, _)| transaction));
         }
@@ -122,7 +113,7 @@ impl Engine {
                 state = self.state();
             }
         }
-        state.turn_began_at = None;
+        state.journal.end_turn();
         match then {
             Then::GoOn => self.wake_journal(state),
             Then::Wait => self.commit_or_wake(state, first),
@@ -143,22 +134,21 @@ impl Engine {
             self.refuse(error, done);
             return self.state();
         }
-        if let Some(refusal) = refusal_of(&state) {
+        if let Some(refusal) = state.refusal_of_changes() {
             drop(state);
             done(Err(refusal));
             return self.state();
         }
-        state.submitted_count += 1;
-        if state.is_prepared() {
+        if state.intake.is_prepared() {
             match self.prepare(&mut state, &change, &Loaded::default()) {
                 Ok(mut record) => {
                     record.done = Some(done);
-                    state.prepared_count += 1;
-                    state.journal_queue.push_back(record);
+                    state.intake.note_prepared_at_once();
+                    state.journal.push(record);
                     return state;
                 }
                 Err(Stop::Refused(error)) => {
-                    state.prepared_count += 1;
+                    state.intake.note_prepared_at_once();
                     drop(state);
                     self.refuse(error, done);
                     return self.state();
@@ -168,14 +158,14 @@ impl Engine {
         } else if let Change::Objects(transaction) = &change {
             self.queue_prefetches(&mut state, transaction);
         }
-        state.queue_unprepared(Submission { change, done });
+        state.intake.queue(Submission { change, done });
         self.signals.prepare.notify_one();
         state
     }
 
     /// Tells that a transaction cannot be carried out; the others go on, unless they build on it.
     fn refuse(&self, error: Error, done: CommitCallback) {
-        if self.state().stops_at_refusal {
+        if self.state().intake.stops_at_refusal() {
             self.fail(&error.context("apply a transaction that later ones depend on"), vec![done]);
         } else {
             done(Err(error));
@@ -185,27 +175,28 @@ impl Engine {
     /// From now on the first transaction that is refused stops the store, and only [`LAST_UNITS`] are kept from data.
     pub fn stop_at_refusal(&self) {
         let mut state = self.state();
-        state.stops_at_refusal = true;
-        state.reserve_units = state.reserve_units.min(LAST_UNITS);
+        state.intake.stop_at_refusal();
+        state.space.limit_reserve(LAST_UNITS);
     }
 
     /// Wakes the journal's thread if it waits for no more than is queued.
     pub fn wake_journal(&self, mut state: MutexGuard<'_, State>) {
-        if state.journal_wakes_at > 0 && state.records_for_journal() >= state.journal_wakes_at {
-            state.journal_wakes_at = 0;
+        let ready = state.journal.ready_count();
+        if state.pacing.take_wake_up(ready) {
             drop(state);
             self.signals.journal.notify_one();
         }
     }
 
-    /// Makes a record of a change and publishes it, or says what is in the way and changes nothing.
-    pub fn prepare(&self, state: &mut State, change: &Change, loaded: &Loaded) -> Result<Record, Stop> {
+    /// Makes a record of a change and publishes it, or says what is in the way and changes nothing. The caller
+    /// queues the record before it releases the lock.
+    fn prepare(&self, state: &mut State, change: &Change, loaded: &Loaded) -> Result<Record, Stop> {
         let writes = change.data_bytes();
-        if writes > 0 && state.database_full && !state.stops_at_refusal {
+        if writes > 0 && state.space.is_database_full() && !state.intake.stops_at_refusal() {
             return Err(Error::full("the store's database has no space left for metadata of new data").into());
         }
         let compression = if let Change::Objects(transaction) = change { transaction.compression } else { None };
-        let mut staging = Staging::new(state.next_sequence, writes == 0, compression);
+        let mut staging = Staging::new(state.journal.next_sequence(), writes == 0, compression);
         // Compression is done between two attempts.
         let lending = if compression.is_some() { Lending::Refused } else { Lending::Allowed };
         let mut sources = Sources { state: &mut *state, keys: Some(&*self.keys), loaded, lending };
@@ -222,11 +213,7 @@ impl Engine {
     /// Prepares the oldest queued change, with the disk's help. `false` when there is none to take.
     pub fn step_prepare(&self) -> bool {
         let mut state = self.state();
-        if state.preparing {
-            return false;
-        }
-        let Some(Submission { change, done }) = state.unprepared.pop_front() else { return false };
-        state.preparing = true;
+        let Some(Submission { change, done }) = state.intake.begin_preparing() else { return false };
         let mut loaded = Loaded::default();
         let mut made_space = false;
         let outcome = loop {
@@ -248,13 +235,13 @@ impl Engine {
                     let may_succeed = self.find_space(state, &change, &mut made_space);
                     state = self.state();
                     if !may_succeed {
-                        break Err(state.refusal.clone().unwrap_or_else(|| full_error(&state)));
+                        break Err(state.refusal.clone().unwrap_or_else(|| state.space.full_error()));
                     }
                 }
             }
         };
         match outcome {
-            Ok(record) => state.journal_queue.push_back(Record { done: Some(done), ..record }),
+            Ok(record) => state.journal.push(Record { done: Some(done), ..record }),
             Err(error) => {
                 // Before anybody may prepare the next one, which may build on this.
                 drop(state);
@@ -262,9 +249,8 @@ impl Engine {
                 state = self.state();
             }
         }
-        state.preparing = false;
-        state.prepared_count += 1;
-        if !state.unprepared.is_empty() {
+        state.intake.end_preparing();
+        if state.intake.has_work() {
             // This may be a reader's thread, which goes no further than it needs.
             self.signals.prepare.notify_one();
         }
@@ -275,9 +261,12 @@ impl Engine {
 
     /// Tries the next remedy for a change that found too few blocks. Returns `false` if none is left.
     fn find_space(&self, state: MutexGuard<'_, State>, change: &Change, made_space: &mut bool) -> bool {
-        let (free, has_unreleased) = (state.allocator.free_units(), state.unreleased_units > 0);
-        let urgency =
-            if state.stops_at_refusal || change.data_bytes() == 0 { Urgency::Required } else { Urgency::Write };
+        let (free, has_unreleased) = (state.space.free_units(), state.space.unreleased_units() > 0);
+        let urgency = if state.intake.stops_at_refusal() || change.data_bytes() == 0 {
+            Urgency::Required
+        } else {
+            Urgency::Write
+        };
         drop(state);
         let units = change.data_bytes() as u64 / UNIT_BYTES + 1;
         if self.grow(units, Urgency::Spare, free) {
@@ -292,8 +281,8 @@ impl Engine {
 
     /// Brings everything submitted so far to its end, so that what it freed is free.
     fn make_space(&self) {
-        let last = self.state().next_sequence - 1;
-        while self.state().durable_through < last && self.step_journal() {}
+        let last = self.state().journal.next_sequence() - 1;
+        while self.state().journal.durable_through() < last && self.step_journal() {}
         self.step_checkpoint(super::checkpoint::Scope::Trim);
     }
 
@@ -305,9 +294,9 @@ impl Engine {
     /// The same for what may change this object, if one is named.
     pub fn wait_prepared_for(&self, object: Option<&ObjectId>) -> MutexGuard<'_, State> {
         let mut state = self.state();
-        let target = state.prepared_count_for(object);
-        while state.prepared_count < target && state.refusal.is_none() {
-            if state.preparing {
+        let ticket = state.intake.ticket_for(object);
+        while !state.intake.has_prepared(ticket) && state.refusal.is_none() {
+            if state.intake.is_preparing() {
                 state = self
                     .signals
                     .prepared
@@ -349,7 +338,7 @@ impl Engine {
                 loaded.units.insert(unit.place, whole.then(|| buffer.freeze()));
             }
             Need::Unpacked(pack) => {
-                let in_memory = self.state().pack_bytes(&pack);
+                let in_memory = self.state().write_back.pack_bytes(&pack);
                 let stored = match in_memory {
                     Some(pieces) => Ok(Bytes::from(pieces.concat())),
                     None => pack.read(&*self.device).map(AlignedBuffer::freeze),
@@ -399,7 +388,7 @@ impl Engine {
                 state.refusal.insert(Error::closed(message)).clone()
             }
         };
-        waiting.extend(take_waiting(&mut state));
+        waiting.extend(state.take_waiting());
         self.notify_all();
         drop(state);
         for done in waiting {
@@ -418,42 +407,44 @@ impl Engine {
         let metadata = self.keys.usage()?;
         let available = if self.layout.is_growing { self.device.available_bytes()? } else { 0 };
         let mut state = self.state();
-        let total = state.allocator.unit_count() * UNIT_BYTES;
+        let total = state.space.allocator().unit_count() * UNIT_BYTES;
         // Units that removals gave back count as free: a write that needs them makes them so first.
-        let free = (state.allocator.free_units() + state.unreleased_units) * UNIT_BYTES;
+        let free = (state.space.free_units() + state.space.unreleased_units()) * UNIT_BYTES;
         let (used, total) =
-            state.growing_capacity(available, metadata.used_bytes).unwrap_or((total.saturating_sub(free), total));
+            state.space.growing_capacity(available, metadata.used_bytes).unwrap_or((total.saturating_sub(free), total));
         if self.layout.is_growing {
-            state.note_database_space(metadata.free_bytes);
+            state.space.note_database_space(metadata.free_bytes);
             self.wake_checkpoint(&mut state);
         }
-        let waiting: usize = state.unprepared.iter().map(|submission| submission.change.data_bytes()).sum();
+        let waiting = state.intake.queued_bytes();
         let data = Fullness { used: used.saturating_add(waiting as u64).min(total), total };
         let Fullness { used, total } = match self.layout.is_growing {
-            true => data.of_file(metadata, state.full_permille, state.has_blocks_for_deletions(available)),
-            false => data.of_device(metadata, state.full_permille),
+            true => {
+                data.of_file(metadata, state.space.full_permille(), state.space.has_blocks_for_deletions(available))
+            }
+            false => data.of_device(metadata, state.space.full_permille()),
         };
         Ok(StoreUsage {
             total_bytes: total,
             used_bytes: used,
             metadata_bytes: metadata.used_bytes,
-            compressed_bytes: state.packs.stored_units * UNIT_BYTES,
-            compressed_from_bytes: state.packs.data_units * UNIT_BYTES,
+            compressed_bytes: state.space.packs().stored_units * UNIT_BYTES,
+            compressed_from_bytes: state.space.packs().data_units * UNIT_BYTES,
         })
     }
 
     pub fn counts(&self) -> StoreCounts {
         let (device, key_value) = (self.device.counts(), self.keys.counts());
         let state = self.state();
-        let (headers, segments) = state.cached.counts();
+        let (headers, segments) = state.caches.metadata().counts();
         StoreCounts {
             device,
             key_value,
             headers,
             segments,
-            data: state.data.counts(),
-            groups: state.group_count,
-            records: state.record_count,
+            data: state.caches.data_counts(),
+            groups: state.journal.group_count(),
+            records: state.journal.record_count(),
         }
     }
 
@@ -495,115 +486,5 @@ impl Engine {
         })?;
         assert_eq!(scanned, ScanEnd::Done, "a scan that may use the disk ends");
         Ok(found)
-    }
-}
-
-/// Why new work is refused, if it is.
-fn refusal_of(state: &State) -> Option<Error> {
-    let closing = || state.closing.then(|| Error::closed("the store is closing"));
-    state.refusal.clone().or_else(closing)
-}
-
-fn full_error(state: &State) -> Error {
-    Error::full(format!(
-        "the store is full: {} of its {} blocks are free, and {} of them are reserved for deletions",
-        state.allocator.free_units(),
-        state.allocator.unit_count(),
-        state.reserve_units
-    ))
-}
-
-/// Everyone who waits for something that is still in a queue before the journal.
-pub(crate) fn take_waiting(state: &mut State) -> Vec<CommitCallback> {
-    let records = std::mem::take(&mut state.journal_queue);
-    let submissions = std::mem::take(&mut state.unprepared);
-    state.prepared_count += submissions.len() as u64;
-    records.into_iter().filter_map(|record| record.done).chain(submissions.into_iter().map(|one| one.done)).collect()
-}
-
-/// An empty state around what a store on disk says; the queues and caches begin empty.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Beginning {
-    pub last_sequence: u64,
-    pub position: u64,
-    pub superblock_writes: u64,
-    pub reserve_units: u64,
-    pub record_bytes_max: usize,
-    pub direct_units_min: usize,
-    pub cache_bytes: usize,
-    pub data_bytes: usize,
-}
-
-impl Beginning {
-    pub fn state(self, allocation: Allocation) -> State {
-        use super::cache::Cache;
-        State {
-            refusal: None,
-            closing: false,
-            discards: false,
-            stops_at_refusal: false,
-            defragments: false,
-            defragments_for_clients: false,
-            defragment_pause: 0,
-            shares_segments: false,
-            link_changes: 0,
-            unprepared: VecDeque::new(),
-            preparing: false,
-            submitted_count: 0,
-            prepared_count: 0,
-            queued_at: Box::new([0; CHANGE_COUNTERS]),
-            prefetches: VecDeque::new(),
-            next_sequence: self.last_sequence + 1,
-            durable_through: self.last_sequence,
-            applied_through: self.last_sequence,
-            certain_through: self.last_sequence,
-            journal_queue: VecDeque::new(),
-            pace: super::pace::Pace::AT_ONCE,
-            journal_wakes_at: 0,
-            journal_rests: false,
-            commits_here_from: None,
-            turn_began_at: None,
-            written_at: crate::clock::now(),
-            is_idle: false,
-            new_units: 0,
-            sweep: None,
-            untrimmed_extents: 0,
-            small_commit_time: std::time::Duration::ZERO,
-            is_slow: false,
-            checkpoint_woken: false,
-            apply_queue: Vec::new(),
-            apply_bytes: 0,
-            changes_memory: BytesMut::new(),
-            key_scratch: Vec::new(),
-            overlay: super::overlay::Overlay::default(),
-            cache_budget: CacheBudget { metadata_bytes: self.cache_bytes, data_bytes: self.data_bytes },
-            has_reported_excess: false,
-            cached: super::cached::MetadataCache::new(self.cache_bytes),
-            data: Cache::new(self.data_bytes),
-            clone_cache: super::clone_cache::CloneCache::new(),
-            changes: Box::new([0; CHANGE_COUNTERS]),
-            unwritten: super::unwritten::Unwritten::default(),
-            pending_runs: std::collections::BTreeMap::new(),
-            allocator: allocation.allocator,
-            growth: None,
-            shared: allocation.shared,
-            packs: allocation.packs,
-            unlogged: Unlogged::default(),
-            pending_free: VecDeque::new(),
-            unreleased_units: 0,
-            reserve_units: self.reserve_units,
-            record_bytes_max: self.record_bytes_max,
-            direct_units_min: self.direct_units_min,
-            database_full: false,
-            full_permille: 1000,
-            head_position: self.position,
-            tail_position: self.position,
-            tail_sequence: self.last_sequence + 1,
-            groups: VecDeque::new(),
-            superblock_writes: self.superblock_writes,
-            group_count: 0,
-            record_count: 0,
-            damaged: Vec::new(),
-        }
     }
 }

@@ -274,16 +274,15 @@ impl Engine {
     fn check_allocation(&self, mut walk: WalkOutcome, report: &mut FsckReport) {
         let state = self.state();
         let found = &mut walk.allocation;
-        for unit in state.pending_free.iter().flat_map(|freed| &freed.runs).flat_map(|run| run.first..run.end()) {
+        for unit in state.space.pending_runs().flat_map(|run| run.first..run.end()) {
             found.allocator.set_used(unit);
         }
-        let holes = state.growth.iter().flat_map(|growth| growth.holes());
-        for unit in holes.flat_map(|hole| hole.first..hole.end()) {
+        for unit in state.space.holes().flat_map(|hole| hole.first..hole.end()) {
             if found.allocator.contains(unit) && !found.allocator.set_used(unit) {
                 report.add(Problem::Allocation { unit, is_referred_to: true });
             }
         }
-        compare_allocation(found, &state.allocator, &state.shared, state.packs, report);
+        compare_allocation(found, state.space.allocator(), state.space.shared(), state.space.packs(), report);
     }
 }
 

@@ -104,6 +104,11 @@ impl Record {
         RECORD_HEADER_BYTES + changes + 12 * self.units.len() + runs
     }
 
+    /// Whether it writes to the data area.
+    pub fn has_data(&self) -> bool {
+        !self.units.is_empty() || !self.runs.is_empty()
+    }
+
     /// The runs that hold its changes.
     pub fn outside_runs(&self) -> &[Arc<DirectRun>] {
         let count = self.outside.map_or(0, |outside| outside.run_count as usize);

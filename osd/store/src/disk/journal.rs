@@ -6,11 +6,9 @@
 
 use std::{sync::MutexGuard, time::Duration};
 
-use bytes::Bytes;
 use types::Result;
 
 use super::{
-    allocator::runs_of,
     changes::keep_last_of_each_key,
     checkpoint::Scope,
     engine::{Engine, JournalScratch},
@@ -18,9 +16,8 @@ use super::{
     group::{EncodedGroup, GROUP_HEADER_BYTES, GroupHeader, Record, encode_group},
     keys::APPLIED_THROUGH,
     object::SEGMENT_UNITS,
-    pace::Pace,
     staging::UNIT_LENGTH,
-    state::{Durable, GroupMark, PendingFree, State},
+    state::{Durable, Journal, State},
     straight::send_straight,
 };
 use crate::{
@@ -44,14 +41,8 @@ const RECORDS_PER_LOCK: usize = 32;
 /// Bytes of records that are durable and not carried out at which the journal waits: the database lags.
 const APPLY_BYTES_MAX: usize = 32 << 20;
 
-/// The device's time for a group up to which a caller that waits writes it itself. Giving it to the journal's thread and hearing of
-/// its end wakes a thread twice, which takes 10 to 40 microseconds; and the caller does nothing else meanwhile.
-const COMMIT_HERE_MAX: Duration = Duration::from_micros(500);
-/// Bytes in the ring of a group that a caller writes itself: what a fast device takes in half of that time.
+/// Bytes in the ring of a group that a caller writes itself: what a fast device takes in 250 microseconds.
 const COMMIT_HERE_BYTES_MAX: usize = 256 << 10;
-
-/// A longer commit counts as this long, so that a single stall does not make a device slow.
-const COMMIT_SAMPLE_MAX: Duration = Duration::from_millis(8);
 
 /// Where the next group goes. Nobody but who holds the journal's gate changes it.
 struct Head {
@@ -61,10 +52,15 @@ struct Head {
     free_bytes: u64,
 }
 
-impl State {
-    fn group_bytes_max(&self) -> usize {
-        GROUP_BYTES_MAX.min(self.record_bytes_max * 2)
+impl Head {
+    fn of(journal: &Journal) -> Self {
+        let free_bytes = journal.ring_bytes() - journal.ring_used();
+        Self { position: journal.head_position(), durable_through: journal.durable_through(), free_bytes }
     }
+}
+
+fn group_bytes_max(journal: &Journal) -> usize {
+    GROUP_BYTES_MAX.min(journal.record_bytes_max() * 2)
 }
 
 impl Engine {
@@ -80,26 +76,27 @@ impl Engine {
     /// to the journal's.
     pub fn commit_or_wake(&self, mut state: MutexGuard<'_, State>, first: u64) {
         // Gates are taken before the state's lock, so here this one can only be tried.
-        let gate = self.is_for_its_caller(&state, first).then(|| self.journal_gate.try_lock());
+        let gate = Self::is_for_its_caller(&state, first).then(|| self.journal_gate.try_lock());
         let Some(Ok(mut scratch)) = gate else { return self.wake_journal(state) };
-        let (records, head) = (state.journal_queue.drain(..).collect(), self.head(&state));
+        let count = state.journal.queued().len();
+        let (records, head) = (state.journal.take(count), Head::of(&state.journal));
         drop(state);
         self.commit_group(records, head, &mut scratch);
     }
 
     /// Whether the queue has this turn alone, nothing else is likely to come, and writing it means no wait but for the device.
-    fn is_for_its_caller(&self, state: &State, first: u64) -> bool {
-        let queue = &state.journal_queue;
-        let is_all = state.commits_here_from.is_some_and(|count| queue.len() >= count)
-            && queue.front().is_some_and(|record| record.sequence == first);
+    fn is_for_its_caller(state: &State, first: u64) -> bool {
+        let queue = state.journal.queued();
+        let is_all =
+            state.pacing.commits_here(queue.len()) && queue.front().is_some_and(|record| record.sequence == first);
         if !is_all || queue.iter().any(|record| !record.runs.is_empty()) {
             return false;
         }
         let bytes = GROUP_HEADER_BYTES + queue.iter().map(Record::ring_bytes).sum::<usize>();
-        bytes <= COMMIT_HERE_BYTES_MAX.min(state.group_bytes_max())
-            && state.ring_used() + bytes.next_multiple_of(DEVICE_ALIGNMENT) as u64 <= self.layout.ring_bytes
-            && state.apply_bytes <= APPLY_BYTES_MAX
-            && !self.write_back_lags(state)
+        bytes <= COMMIT_HERE_BYTES_MAX.min(group_bytes_max(&state.journal))
+            && state.journal.has_room(bytes.next_multiple_of(DEVICE_ALIGNMENT) as u64)
+            && state.journal.apply_bytes() <= APPLY_BYTES_MAX
+            && !state.write_back.lags(&state.journal)
     }
 
     /// Writes and flushes an empty group when the last one is not yet known to be flushed, so that a torn tail and a
@@ -108,11 +105,11 @@ impl Engine {
         let mut scratch = self.journal_gate.lock().expect("a panic in a step is a broken invariant");
         let head = {
             let state = self.state();
-            let needed = state.certain_through < state.durable_through && state.journal_queue.is_empty();
+            let needed = !state.journal.is_certain() && state.journal.queued().is_empty();
             if !needed || state.refusal.is_some() {
                 return false;
             }
-            self.head(&state)
+            Head::of(&state.journal)
         };
         self.commit_group(Vec::new(), head, &mut scratch);
         true
@@ -122,13 +119,13 @@ impl Engine {
     /// more, gives back the memory of groups, and of payloads what is due, and says so.
     pub fn step_rest(&self) -> bool {
         let mut state = self.state();
-        if state.unwritten.version_count() > 0
-            || state.sweep.is_some()
-            || state.wants_release(true)
+        if state.write_back.waiting_count() > 0
+            || state.write_back.is_sweeping()
+            || state.space.wants_release(true)
             || state.awaits_apply()
             || state.has_long_replay()
         {
-            state.is_idle = true;
+            state.write_back.note_idle();
             self.wake_checkpoint(&mut state);
             return false;
         }
@@ -138,30 +135,22 @@ impl Engine {
         true
     }
 
-    fn head(&self, state: &State) -> Head {
-        Head {
-            position: state.head_position,
-            durable_through: state.durable_through,
-            free_bytes: self.layout.ring_bytes - state.ring_used(),
-        }
-    }
-
     /// What waits, as much as one group takes; `None` when that is nothing.
     fn take_group(&self) -> Option<(Vec<Record>, Head)> {
         let mut state = self.state();
-        while state.apply_bytes > APPLY_BYTES_MAX && state.refusal.is_none() {
+        while state.journal.apply_bytes() > APPLY_BYTES_MAX && state.refusal.is_none() {
             drop(state);
             self.step_apply();
             state = self.state();
         }
-        if state.refusal.is_some() || state.journal_queue.is_empty() {
+        if state.refusal.is_some() || state.journal.queued().is_empty() {
             return None;
         }
-        let group_bytes_max = state.group_bytes_max();
-        let is_bulk = state.is_slow && state.journal_queue.iter().all(|record| !record.runs.is_empty());
+        let group_bytes_max = group_bytes_max(&state.journal);
+        let is_bulk = state.pacing.is_slow() && state.journal.queued().iter().all(|record| !record.runs.is_empty());
         let direct_bytes_max = if is_bulk { SLOW_GROUP_DIRECT_BYTES_MAX } else { GROUP_DIRECT_BYTES_MAX };
         let (mut ring_bytes, mut direct_bytes, mut count) = (GROUP_HEADER_BYTES, 0, 0);
-        for record in &state.journal_queue {
+        for record in state.journal.queued() {
             ring_bytes += record.ring_bytes();
             direct_bytes += record.runs.iter().map(|run| run.crcs.len() * UNIT_LENGTH).sum::<usize>();
             if count > 0 && (ring_bytes > group_bytes_max || direct_bytes > direct_bytes_max) {
@@ -169,8 +158,8 @@ impl Engine {
             }
             count += 1;
         }
-        let records = state.journal_queue.drain(..count).collect();
-        Some((records, self.head(&state)))
+        let records = state.journal.take(count);
+        Some((records, Head::of(&state.journal)))
     }
 
     fn commit_group(&self, mut records: Vec<Record>, head: Head, scratch: &mut JournalScratch) {
@@ -212,7 +201,7 @@ impl Engine {
                 if let Some(refusal) = &state.refusal {
                     return Err(refusal.clone());
                 }
-                state.ring_used() + bytes <= self.layout.ring_bytes
+                state.journal.has_room(bytes)
             };
             if fits {
                 return Ok(());
@@ -264,62 +253,20 @@ impl Engine {
     fn group_committed(&self, mut records: Vec<Record>, group: EncodedGroup, device_time: Duration) {
         let EncodedGroup { header, buffer } = group;
         let callbacks: Few<CommitCallback, 32> = records.iter_mut().filter_map(|record| record.done.take()).collect();
-        let end_position = header.position + buffer.len() as u64;
         let buffer = (header.payload_units > 0).then(|| buffer.freeze());
+        let is_small =
+            header.group_bytes() <= COMMIT_HERE_BYTES_MAX && records.iter().all(|record| record.runs.is_empty());
         let mut state = self.state();
-        // From here on the units' bytes are those in the group's own buffer: the network's frames are let go, and
-        // what is written back lies aligned.
-        let mut at = header.payload_offset();
-        for record in &mut records {
-            for unit in &mut record.units {
-                let buffer = buffer.as_ref().expect("there are payload units");
-                unit.data = Bytes::new();
-                state.unwritten.move_to(unit.version, buffer.slice(at..at + UNIT_LENGTH));
-                state.new_units += usize::from(unit.is_new);
-                at += UNIT_LENGTH;
-            }
-            for run in &record.runs {
-                if state.pending_runs.remove(&run.place).is_none() {
-                    // Its units were to ride in the journal until the group was put together. Those that the same record wrote
-                    // once more still do, with the bytes that count.
-                    let rides = |place: u64| record.units.iter().any(|unit| unit.place == place);
-                    for place in (run.place..).take(run.crcs.len()).filter(|place| !rides(*place)) {
-                        state.unwritten.forget_through(place, record.sequence);
-                    }
-                }
-            }
-        }
-        if records.iter().any(|record| !record.units.is_empty() || !record.runs.is_empty()) {
-            state.written_at = now();
-            state.is_idle = false;
-        }
-        state.group_count += 1;
-        state.record_count += records.len() as u64;
-        state.head_position = end_position;
-        state.durable_through = header.sequence_last();
-        state.certain_through = header.flushed_through;
-        state.groups.push_back(GroupMark { sequence_last: header.sequence_last(), end_position });
-        state.pace = Pace::after(&records, state.journal_queue.len(), device_time);
-        state.commits_here_from = (device_time <= COMMIT_HERE_MAX).then_some(state.pace.records);
-        if header.group_bytes() <= COMMIT_HERE_BYTES_MAX && records.iter().all(|record| record.runs.is_empty()) {
-            state.small_commit_time = (state.small_commit_time * 15 + device_time.min(COMMIT_SAMPLE_MAX)) / 16;
-        }
-        let lagging = state.apply_bytes;
-        for record in &mut records {
-            state.apply_bytes += record.changes.encoded().len();
-            state.apply_queue.push(Durable {
-                sequence: record.sequence,
-                changes: std::mem::take(&mut record.changes),
-                versions: record.units.iter().map(|unit| unit.version).collect(),
-                freed: std::mem::take(&mut record.freed),
-            });
-        }
+        let (queued, lagging) = (state.journal.queued().len(), state.journal.apply_bytes());
+        state.write_back.note_durable(&mut records, buffer.as_ref(), header.payload_offset());
+        state.pacing.note_commit(&records, queued, device_time, is_small);
+        state.journal.note_durable(&header, &mut records);
         // Woken when there is something at all, to look at the time, and when there is enough.
-        let crosses = lagging < self.apply_batch_bytes && state.apply_bytes >= self.apply_batch_bytes;
+        let crosses = lagging < self.apply_batch_bytes && state.journal.apply_bytes() >= self.apply_batch_bytes;
         if lagging == 0 || crosses {
             self.signals.apply.notify_one();
         }
-        if std::mem::take(&mut state.journal_rests) {
+        if state.pacing.end_rest() {
             self.signals.journal.notify_one();
         }
         self.wake_checkpoint(&mut state);
@@ -337,8 +284,7 @@ impl Engine {
             if state.refusal.is_some() {
                 return false;
             }
-            state.apply_bytes = 0;
-            std::mem::swap(&mut state.apply_queue, &mut records);
+            state.journal.take_durable(&mut records);
         }
         let Some(last) = records.last() else { return false };
         let applied_through = last.sequence;
@@ -356,7 +302,7 @@ impl Engine {
         }
         records.clear();
         let mut state = self.state();
-        state.applied_through = applied_through;
+        state.journal.note_applied(applied_through);
         state.fit_caches();
         self.wake_checkpoint(&mut state);
         true
@@ -380,16 +326,8 @@ impl Engine {
 
     fn applied(&self, state: &mut State, record: &mut Durable) {
         state.overlay.retire_tombstones(record.sequence, &record.changes);
-        for version in &record.versions {
-            state.unwritten.forget_before(*version);
-        }
-        for place in &record.freed {
-            state.unwritten.forget_through(*place, record.sequence);
-        }
-        if !record.freed.is_empty() {
-            let runs = runs_of(&mut record.freed);
-            state.pending_free.push_back(PendingFree { sequence: record.sequence, runs });
-        }
+        state.write_back.note_applied(record);
+        state.space.note_applied(record);
     }
 }
 

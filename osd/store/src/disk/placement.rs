@@ -32,29 +32,14 @@ pub(crate) const DIRECT_UNITS_MIN: usize = 8;
 /// The longest row that an external journal takes: 64 KiB. The data device is then a hard disk as a rule, which needs far
 /// longer for one seek than the journal's device for these bytes.
 const EXTERNAL_JOURNAL_UNITS_MAX: usize = 16;
-/// Free units besides the reserve at which packs are still given up early: 4 MiB.
-const MOVING_UNITS_MIN: u64 = 1024;
 
 pub(crate) fn direct_units_min(layout: &Layout) -> usize {
     if layout.has_external_journal { EXTERNAL_JOURNAL_UNITS_MAX + 1 } else { DIRECT_UNITS_MIN }
 }
 
-impl State {
-    /// Whether there is room to move `units` that could also stay where they are.
-    pub fn has_room_to_move(&self, units: u64) -> bool {
-        self.allocator.free_units() > 2 * self.reserve_units + MOVING_UNITS_MIN + units
-    }
-}
-
 /// Takes units. Data stops before the reserve; upkeep (a part of a shared unit zeroed) may use it.
 pub(super) fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
-    let count = count as u64;
-    let state = &mut *sources.state;
-    let reserve = if effects.may_use_reserve { 0 } else { state.reserve_units };
-    if state.allocator.free_units() < count + reserve {
-        return Err(Stop::Space);
-    }
-    let runs = state.allocator.allocate(count).ok_or(Stop::Space)?;
+    let runs = sources.state.space.allocate(count as u64, effects.may_use_reserve).ok_or(Stop::Space)?;
     effects.allocated.extend_from_slice(&runs);
     Ok(runs)
 }
@@ -62,11 +47,11 @@ pub(super) fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: 
 impl Staging {
     /// Gives all staged data of one object its places.
     pub fn place(&mut self, object: usize, sources: &mut Sources<'_>) -> Result<(), Stop> {
-        let journal_bytes_max = sources.state.record_bytes_max / 2;
+        let journal_bytes_max = sources.state.journal.record_bytes_max() / 2;
         let object = &mut self.objects[object];
         let mut pending: Few<Piece> = Few::new();
         // What moves out of a pack needs space before the pack gives some back.
-        let may_move = !self.effects.may_use_reserve && sources.state.has_room_to_move(0);
+        let may_move = !self.effects.may_use_reserve && sources.state.space.has_room_to_move(0);
         for (segment, staged) in &mut object.segments {
             if may_move && !staged.data.is_empty() {
                 staged.leave_thin_packs(sources, &self.effects)?;
@@ -77,7 +62,7 @@ impl Staging {
         let mut missing = Vec::new();
         for row in pending.chunk_by_mut(|one, next| one.end() == next.first) {
             let count = unit_count(row);
-            let direct = count >= sources.state.direct_units_min
+            let direct = count >= sources.state.journal.direct_units_min()
                 || (self.effects.units.len() + count) * UNIT_LENGTH > journal_bytes_max;
             match self.effects.compression {
                 Some(how) if count >= DIRECT_UNITS_MIN => {
@@ -94,10 +79,7 @@ impl Staging {
     pub fn conclude(&mut self, applied: Result<(), Stop>, sources: &mut Sources<'_>) -> Result<Record, Stop> {
         let mut outcome = applied.and_then(|()| self.finish(sources));
         match &mut outcome {
-            Ok(record) => {
-                self.publish(record, sources.state);
-                sources.state.next_sequence += 1;
-            }
+            Ok(record) => self.publish(record, sources.state),
             Err(_) => std::mem::take(self).abandon(sources.state, sources.lending),
         }
         outcome
@@ -154,19 +136,19 @@ impl Staging {
         }
         let effects = &mut self.effects;
         // The same upgrade gate allows summaries. A fast device needs none.
-        if sources.state.is_slow && sources.state.shares_segments {
-            write_summary(effects, effects.pack_totals(sources.state), &mut changes);
+        if sources.state.pacing.is_slow() && sources.state.shares_segments {
+            write_summary(effects, effects.pack_totals(&sources.state.space), &mut changes);
         }
         let mut record = Record {
             sequence: effects.sequence,
-            changes: changes.finish(&mut sources.state.changes_memory),
+            changes: changes.finish(&mut sources.state.scratch.changes),
             outside: None,
             units: std::mem::take(&mut effects.units),
             runs: std::mem::take(&mut effects.runs),
             freed: Vec::new(),
             done: None,
         };
-        if record.ring_bytes() > sources.state.record_bytes_max {
+        if record.ring_bytes() > sources.state.journal.record_bytes_max() {
             put_outside(&mut record, sources, effects)?;
             check_record(&record, sources.state)?;
         }
@@ -175,58 +157,30 @@ impl Staging {
 
     /// Makes a finished staging visible: from here on reads see it.
     fn publish(&mut self, record: &mut Record, state: &mut State) {
-        let sequence = record.sequence;
-        state.packs = self.effects.pack_totals(state);
-        for (place, change) in &self.effects.references {
-            let references = 1 + i64::from(state.shared.further(*place)) + change;
-            assert!(references >= 0, "unit {place} has more references dropped than it had");
-            match u32::try_from(references - 1) {
-                Ok(further) => state.shared.set_further(*place, further),
-                Err(_) => {
-                    state.shared.set_further(*place, 0);
-                    record.freed.push(*place);
-                    state.unreleased_units += 1;
-                }
-            }
-        }
-        state.link_changes += u64::from(!self.effects.shared_segments.is_empty());
-        state.unlogged.add(record, &self.effects, state.packs);
-        // Needed until the record is carried out and trimmed, and by nobody else.
-        let outside = record.outside_runs().iter().flat_map(|run| (run.place..).take(run.crcs.len()));
-        let outside: Vec<u64> = outside.collect();
-        state.unreleased_units += outside.len() as u64;
-        record.freed.extend(outside);
-        state.overlay.add(sequence, &record.changes);
-        state.forget(record.units.iter().map(|unit| unit.place).chain(record.freed.iter().copied()));
-        state.forget(record.runs.iter().flat_map(|run| (run.place..).take(run.crcs.len())));
-        for unit in &mut record.units {
-            unit.version = state.unwritten.add(unit.place, sequence, unit.data.clone());
-        }
-        for run in &record.runs {
-            state.pending_runs.insert(run.place, Arc::clone(run));
-        }
+        state.space.publish(record, &self.effects);
+        state.overlay.add(record.sequence, &record.changes);
+        state.caches.publish(record, !self.effects.shared_segments.is_empty());
+        state.write_back.publish(record);
         for object in &mut self.objects {
-            state.note_change(&object.id);
+            state.caches.note_change(&object.id);
             let Some(header) = &object.header else {
                 // Few ask for what was removed, and the database says quickly that it is not there.
-                state.cached.forget_header(&object.id);
+                state.caches.metadata_mut().forget_header(&object.id);
                 continue;
             };
             for (index, staged) in std::mem::take(&mut object.segments) {
-                state.cached.keep_segment(header, index, staged.mapping);
+                state.caches.metadata_mut().keep_segment(header, index, staged.mapping);
             }
             if let Some(offset) = object.header_at {
                 let KeyChange::Put { value, .. } = record.changes.at(offset) else { unreachable!("a header is put") };
-                state.cached.keep_header(&object.id, value);
+                state.caches.metadata_mut().keep_header(&object.id, value);
             }
         }
     }
 
     /// Undoes what a staging that does not come about has taken.
     fn abandon(self, state: &mut State, lending: Lending) {
-        for run in self.effects.allocated {
-            state.allocator.free(run);
-        }
+        state.space.undo_allocation(&self.effects);
         if lending == Lending::Refused {
             return;
         }
@@ -235,9 +189,9 @@ impl Staging {
             for (index, staged) in object.segments {
                 let Some(header) = &object.header else { break };
                 if staged.changed {
-                    state.cached.forget_segment(header.number, index);
+                    state.caches.metadata_mut().forget_segment(header.number, index);
                 } else {
-                    state.cached.keep_segment(header, index, staged.mapping);
+                    state.caches.metadata_mut().keep_segment(header, index, staged.mapping);
                 }
             }
         }
@@ -260,7 +214,7 @@ fn put_outside(record: &mut Record, sources: &mut Sources<'_>, effects: &mut Eff
 /// a run takes 16 bytes for a unit at worst, so those of all units take a 256th of the device, which is what a record
 /// has.
 fn check_record(record: &Record, state: &State) -> Result<()> {
-    let (bytes, bytes_max) = (record.ring_bytes(), state.record_bytes_max);
+    let (bytes, bytes_max) = (record.ring_bytes(), state.journal.record_bytes_max());
     if bytes <= bytes_max {
         return Ok(());
     }
@@ -381,7 +335,10 @@ fn place_in_journal(
 ) -> Result<(), Stop> {
     let keeps_place = |old: Unit, state: &State, effects: &Effects| {
         let change = effects.references.get(&old.place).copied().unwrap_or(0);
-        !old.is_hole() && !old.damaged && !old.packed && i64::from(state.shared.further(old.place)) + change == 0
+        !old.is_hole()
+            && !old.damaged
+            && !old.packed
+            && i64::from(state.space.shared().further(old.place)) + change == 0
     };
     let moving = data.iter().filter(|unit| !keeps_place(mapped(object, unit.first), sources.state, effects)).count();
     let runs = if moving == 0 { Few::new() } else { allocate(sources, effects, moving)? };

@@ -13,12 +13,9 @@ use super::{
     links::index_of_slot,
     sources::{Lending, Loaded, Sources, Stop},
     staging::locate,
-    state::State,
+    state::{State, Ticket},
 };
 use crate::{key_value::ReadTier, object_store::UNIT_BYTES};
-
-/// Prefetches that wait at most; what comes beyond them is fetched when its transaction is prepared.
-const WAITING_MAX: usize = 1024;
 
 /// The header of an object, its segments over these bytes, and the units of which a part is kept.
 #[derive(Debug)]
@@ -27,13 +24,13 @@ pub(crate) struct Prefetch {
     bytes: Option<Range<u64>>,
     /// Offsets inside of units at which a change begins or ends.
     edges: Few<u64, 2>,
-    /// `submitted_count` with its transaction.
-    submitted_count: u64,
+    /// Of its transaction.
+    ticket: Ticket,
 }
 
 impl Prefetch {
     /// For operations on one object. A clone's source is changed by the same transaction as a rule, and gets a prefetch by that.
-    fn of(ops: &[StoreOp], submitted_count: u64) -> Self {
+    fn of(ops: &[StoreOp], ticket: Ticket) -> Self {
         let ranges = ops.iter().filter_map(|op| match op {
             StoreOp::Write { offset, data, .. } => Some(*offset..offset + data.len() as u64),
             StoreOp::Zero { extent, .. } | StoreOp::CloneRange { extent, .. } => Some(extent.offset..extent.end()),
@@ -53,11 +50,11 @@ impl Prefetch {
             }
         }
         let bytes = ranges.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
-        Self { object: ops[0].object().clone(), bytes, edges, submitted_count }
+        Self { object: ops[0].object().clone(), bytes, edges, ticket }
     }
 
     fn find(&self, sources: &mut Sources<'_>) -> Result<(), Stop> {
-        if sources.state.prepared_count >= self.submitted_count {
+        if sources.state.intake.has_prepared(self.ticket) {
             return Ok(());
         }
         let (Some(header), Some(bytes)) = (sources.outline(&self.object)?, &self.bytes) else { return Ok(()) };
@@ -82,7 +79,12 @@ impl Prefetch {
             if let Some(bytes) = sources.unit(&segment, at)?
                 && sources.loaded.units.contains_key(&unit.place)
             {
-                sources.state.remember(&self.object, sources.state.changes_of(&self.object), unit.place, [bytes]);
+                sources.state.caches.remember(
+                    &self.object,
+                    sources.state.caches.changes_of(&self.object),
+                    unit.place,
+                    [bytes],
+                );
             }
         }
         Ok(())
@@ -94,10 +96,9 @@ impl Engine {
     pub fn queue_prefetches(&self, state: &mut State, transaction: &Transaction) {
         let loaded = Loaded::default();
         for ops in transaction.ops.chunk_by(|one, next| one.object() == next.object()) {
-            let prefetch = Prefetch::of(ops, state.submitted_count);
+            let prefetch = Prefetch::of(ops, state.intake.next_ticket());
             let mut sources = Sources { state, keys: Some(&*self.keys), loaded: &loaded, lending: Lending::Refused };
-            if matches!(prefetch.find(&mut sources), Err(Stop::Missing(_))) && state.prefetches.len() < WAITING_MAX {
-                state.prefetches.push_back(prefetch);
+            if matches!(prefetch.find(&mut sources), Err(Stop::Missing(_))) && state.intake.queue_prefetch(prefetch) {
                 self.signals.prefetch.notify_one();
             }
         }
@@ -106,7 +107,7 @@ impl Engine {
     /// Carries out the oldest prefetch; many threads may do so at once. `false` when none waits.
     pub fn step_prefetch(&self) -> bool {
         let mut state = self.state();
-        let Some(prefetch) = state.prefetches.pop_front() else { return false };
+        let Some(prefetch) = state.intake.take_prefetch() else { return false };
         if let Err(error) = self.look_up_in(state, &prefetch.object, ReadTier::Disk, |sources| prefetch.find(sources)) {
             tracing::debug!(%error, object = %prefetch.object, "a prefetch failed; its transaction asks again");
         }

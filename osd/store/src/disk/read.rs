@@ -89,11 +89,11 @@ struct FoundData {
 impl FoundData {
     /// Takes the blocks that an older clone has just read.
     fn use_clone_cache(&mut self, object: &ObjectId, state: &State) {
-        if !object.is_clone() && state.clone_cache.is_empty() {
+        if !object.is_clone() && state.caches.clones().is_empty() {
             return;
         }
         let reader = Reader { snapshot: object.snapshot, time: crate::clock::now() };
-        let cached = |place, crc| state.clone_cache.get(place, crc, reader);
+        let cached = |place, crc| state.caches.clones().get(place, crc, reader);
         let mut is_used = object.is_clone();
         let same_pack = |one: &Origin, next: &Origin| matches!((one, next), (Origin::Packed(one, _), Origin::Packed(next, _)) if Arc::ptr_eq(one, next));
         for origins in self.origins.chunk_by_mut(same_pack) {
@@ -182,18 +182,20 @@ impl FoundUnits {
                 let (base, pack) = self.packs.iter().find(place).expect("packs of all segments in the range are here");
                 let same = last.take().filter(|found| found.pack.place() == pack.place());
                 let found = same.unwrap_or_else(|| {
-                    Arc::new(FoundPack { pack: Arc::clone(pack), in_memory: state.pack_bytes(pack) })
+                    Arc::new(FoundPack { pack: Arc::clone(pack), in_memory: state.write_back.pack_bytes(pack) })
                 });
                 last = Some(Arc::clone(&found));
                 return Origin::Packed(found, length_of(number - base) - pack.first);
             }
             if memory == Memory::Passed && !without_runs.contains(&unit.place) {
-                without_runs = state.without_runs_from(unit.place);
+                without_runs = state.write_back.without_runs_from(unit.place);
             }
             let bytes = match memory {
                 Memory::Counts => state.remembered_bytes(unit.place),
-                Memory::Passed if without_runs.contains(&unit.place) => state.unwritten.newest(unit.place).cloned(),
-                Memory::Passed => state.unit_bytes(unit.place),
+                Memory::Passed if without_runs.contains(&unit.place) => {
+                    state.write_back.journaled_bytes(unit.place).cloned()
+                }
+                Memory::Passed => state.write_back.unit_bytes(unit.place),
             };
             bytes.map_or(Origin::Device(*unit), Origin::Memory)
         };
@@ -249,7 +251,7 @@ impl Engine {
         if let Some(refusal) = &state.refusal {
             return Err(refusal.clone());
         }
-        Ok((tier == ReadTier::Disk || state.prepared_count >= state.prepared_count_for(object)).then_some(state))
+        Ok((tier == ReadTier::Disk || state.intake.has_prepared(state.intake.ticket_for(object))).then_some(state))
     }
 
     fn answer(&self, read: &StoreRead, tier: ReadTier) -> Result<Answer> {
@@ -306,14 +308,14 @@ impl Engine {
                 Err(Stop::Missing(needs)) => needs,
                 Err(Stop::Space) => return Err(Error::internal("a read asked for space")),
             };
-            let changes = state.changes_of(object);
+            let changes = state.caches.changes_of(object);
             drop(state);
             let outcome = self.load(needs, &mut loaded);
             state = self.state();
             if let Some(refusal) = &state.refusal {
                 return Err(refusal.clone());
             }
-            if changes == state.changes_of(object) {
+            if changes == state.caches.changes_of(object) {
                 outcome?;
             } else {
                 // What was found may be old, and what was not may have been removed.
@@ -357,7 +359,7 @@ impl Engine {
         clones: CloneBlocks,
     ) -> Result<Option<FoundData>> {
         self.look_up(object, tier, |sources| {
-            let changes = sources.state.changes_of(object);
+            let changes = sources.state.caches.changes_of(object);
             let found = units_of(object, extent, sources)?;
             let origins = found.origins(sources.state, memory);
             let mut found = FoundData { range: found.range, origins, changes, reader: None };
@@ -420,7 +422,7 @@ impl Engine {
         {
             let apart: Few<Bytes> =
                 if units.len() == 1 { [bytes.clone()].into() } else { copies_of_units(&bytes).collect() };
-            self.state().remember(object, found.changes, units[0].place, apart);
+            self.state().caches.remember(object, found.changes, units[0].place, apart);
         }
         Some(StoreReadResult::Data(bytes.slice(found.wanted())))
     }
@@ -449,11 +451,11 @@ impl Engine {
                     }
                     return Ok(Answer::Found(StoreReadResult::Data(bytes)));
                 }
-                Err(error) if self.state().changes_of(object) == found.changes => {
+                Err(error) if self.state().caches.changes_of(object) == found.changes => {
                     let mut state = self.state();
                     // A device that has lost data gets no writes that it does not need.
-                    state.defragments = false;
-                    state.clone_cache.clear();
+                    state.defragmentation.is_enabled = false;
+                    state.caches.clear_clones();
                     let damaged = &mut state.damaged;
                     if damaged.len() < DAMAGED_OBJECTS_MAX && !damaged.contains(object) {
                         damaged.push(object.clone());
@@ -524,7 +526,7 @@ impl Engine {
                         }
                     }
                     if memory == Memory::Counts && origins.len() <= REMEMBERED_UNITS_MAX {
-                        self.state().remember(object, *changes, first.place, copies_of_units(target));
+                        self.state().caches.remember(object, *changes, first.place, copies_of_units(target));
                     } else if keeper.is_some() {
                         verified.extend((first.place..).zip(copies_of_units(target)));
                     }
@@ -535,8 +537,7 @@ impl Engine {
         if let Some(reader) = keeper {
             let verified = verified.into_iter().map(|(place, bytes)| (place, crc32fast::hash(&bytes), bytes)).collect();
             let mut state = self.state();
-            if state.changes_of(object) == *changes {
-                state.clone_cache.keep(reader, verified);
+            if state.caches.keep_for_clones(object, *changes, reader, verified) {
                 state.fit_caches();
             }
         }

@@ -16,7 +16,7 @@ use super::{
     keys::APPLIED_THROUGH,
     references::{References, encode_runs},
     staging::Effects,
-    state::{PackTotals, State},
+    state::{PackTotals, Space},
 };
 use crate::key_value::KeyChange;
 
@@ -37,12 +37,12 @@ impl Effects {
     }
 
     /// The store's totals with this transaction, which must not be published yet.
-    pub fn pack_totals(&self, state: &State) -> PackTotals {
-        let mut totals = state.packs;
+    pub fn pack_totals(&self, space: &Space) -> PackTotals {
+        let mut totals = space.packs();
         self.packs_made.values().for_each(|(pack, _)| totals.add(pack));
         for (place, pack) in &self.packs_left {
             let change = self.references.get(place).copied().unwrap_or(0);
-            if 1 + i64::from(state.shared.further(*place)) + change == 0 {
+            if 1 + i64::from(space.shared().further(*place)) + change == 0 {
                 totals.remove(pack);
             }
         }

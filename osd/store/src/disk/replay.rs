@@ -28,14 +28,14 @@ use super::{
     allocation::{Allocation, Moment},
     allocation_log::{self, AllocationLog, Recovered},
     backlog::{Unreadable, mapped_blocks},
-    engine::{Beginning, Engine, JournalScratch, Signals},
+    engine::{Engine, JournalScratch, Signals},
     group::{GroupHeader, Record, decode_group, encode_group},
     keys::{APPLIED_THROUGH, HEADER, IDENTITY, all_segments, decode_segment_key},
     lost_journal::REMEDY,
     object::Segment,
-    placement::direct_units_min,
     ring_reader::{RingReader, unreadable},
     staging::UNIT_LENGTH,
+    state::{self, Caches, Space, State, WriteBack},
     superblock::{Identity, Layout, Superblock},
 };
 use crate::{
@@ -229,8 +229,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         ..superblock.clone()
     };
     let (identity, generation) = (renewed.identity, renewed.generation);
-    let superblock_writes = renewed.writes + 2;
-    write_both(&*device, renewed)?;
+    write_both(&*device, renewed.clone())?;
     keys.write(&[KeyChange::Put { key: IDENTITY, value: &encode_identity(&identity, generation) }])?;
     keys.flush()?;
 
@@ -239,27 +238,19 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
     device.write(layout.ring_start + end_position % layout.ring_bytes, &group.buffer)?;
     device.flush()?;
 
-    let beginning = Beginning {
-        last_sequence,
-        position: end_position,
-        superblock_writes,
-        reserve_units: if layout.is_growing { 16 } else { (layout.data_units / RESERVE_SHARE).max(16) },
-        record_bytes_max: usize::try_from(layout.record_bytes_max()).unwrap_or(usize::MAX),
-        direct_units_min: direct_units_min(&layout),
-        cache_bytes: memory.cache_bytes,
-        data_bytes: memory.data_bytes,
-    };
-    let mut state = beginning.state(allocation);
-    state.fit_caches();
-    state.head_position = end_position + group.buffer.len() as u64;
-    state.groups.push_back(super::state::GroupMark { sequence_last: last_sequence, end_position: state.head_position });
+    let reserve_units = if layout.is_growing { 16 } else { (layout.data_units / RESERVE_SHARE).max(16) };
+    let state = State::new(
+        state::Journal::new(&renewed, &group.header),
+        WriteBack::new(memory.write_back_bytes),
+        Space::new(allocation, reserve_units),
+        Caches::new(memory.cache_bytes, memory.data_bytes),
+    );
     let engine = Engine {
         device,
         keys: Arc::new(FilteredKeyValue::new(keys, HEADER, memory.filter_bytes)),
         identity,
         generation,
         layout,
-        write_back_bytes: memory.write_back_bytes,
         apply_batch_bytes: memory.apply_batch_bytes,
         state: Mutex::new(state),
         signals: Signals::default(),
@@ -272,7 +263,7 @@ pub(crate) fn open(device: Arc<dyn BlockDevice>, keys: Arc<dyn KeyValue>, memory
         allocation_log: Mutex::new(log),
     };
     if let Some(backlog) = backlog {
-        engine.adopt(backlog, &superblock);
+        engine.adopt(backlog);
     }
     if layout.is_growing {
         engine.begin_growth()?;

@@ -32,7 +32,7 @@ pub(crate) enum Need {
         number: u64,
         index: u32,
     },
-    /// With the value of [`State::link_changes`] at which it was missed.
+    /// With the value of `Caches::link_changes` at which it was missed.
     LinkCount(SegmentKey, u64),
     Unit(Unit),
     /// The data of a pack.
@@ -79,7 +79,7 @@ pub(crate) struct Loaded {
     /// As they are stored; empty for an object that does not exist.
     pub headers: HashMap<ObjectId, Bytes>,
     pub segments: HashMap<(u64, u32), Arc<Segment>>,
-    /// Other objects change these too, so each is valid only at its value of [`State::link_changes`].
+    /// Other objects change these too, so each is valid only at its value of `Caches::link_changes`.
     pub link_counts: HashMap<SegmentKey, (u64, Option<Bytes>)>,
     /// `None` for a unit whose checksum is wrong.
     pub units: HashMap<u64, Option<Bytes>>,
@@ -140,13 +140,13 @@ impl Sources<'_> {
         decode: impl Fn(&[u8]) -> Result<Header>,
     ) -> Result<Option<Header>, Stop> {
         let decode = |encoded: &[u8]| if encoded.is_empty() { Ok(None) } else { decode(encoded).map(Some) };
-        if let Some(encoded) = self.state.cached.header(object) {
+        if let Some(encoded) = self.state.caches.metadata_mut().header(object) {
             return Ok(decode(encoded)?);
         }
         let encoded = self.uncached_header(object)?;
         let header = decode(&encoded)?;
         if header.is_some() || absence == Absence::Remembered {
-            self.state.cached.keep_header(object, &encoded);
+            self.state.caches.metadata_mut().keep_header(object, &encoded);
         }
         Ok(header)
     }
@@ -157,11 +157,11 @@ impl Sources<'_> {
             return Ok(Arc::new(Segment::decode(encoded)?));
         }
         let (number, slot) = header.key_of(index);
-        if let Some(segment) = self.state.cached.segment(number, slot) {
+        if let Some(segment) = self.state.caches.metadata_mut().segment(number, slot) {
             return Ok(segment);
         }
         self.uncached_segment(number, slot)
-            .inspect(|segment| self.state.cached.keep_segment(header, index, Arc::clone(segment)))
+            .inspect(|segment| self.state.caches.metadata_mut().keep_segment(header, index, Arc::clone(segment)))
     }
 
     /// The same for a transaction that may change it, and that gives it to the cache when it ends.
@@ -169,13 +169,13 @@ impl Sources<'_> {
         if self.lending == Lending::Refused || header.copy_of(index).is_some() || header.links.get(index).is_some() {
             return self.segment(header, index);
         }
-        let lent = self.state.cached.lend_segment(header.number, index);
+        let lent = self.state.caches.metadata_mut().lend_segment(header.number, index);
         lent.map_or_else(|| self.uncached_segment(header.number, index), Ok)
     }
 
     /// The number of headers that link to a shared segment; `None` if the count is lost.
     pub fn link_count(&self, key: SegmentKey) -> Result<Option<u32>, Stop> {
-        let changes = self.state.link_changes;
+        let changes = self.state.caches.link_changes();
         let stored = match self.loaded.link_counts.get(&key) {
             Some((valid_at, stored)) if *valid_at == changes => stored.clone(),
             _ => self.value(&link_count_key(key))?.ok_or(Need::LinkCount(key, changes))?,
@@ -187,9 +187,9 @@ impl Sources<'_> {
         if let Some(header) = self.loaded.headers.get(object) {
             return Ok(header.clone());
         }
-        self.state.key_scratch.clear();
-        encode_header_key(object, &mut self.state.key_scratch);
-        let stored = self.value(&self.state.key_scratch)?.ok_or_else(|| Need::Header(object.clone()))?;
+        self.state.scratch.key.clear();
+        encode_header_key(object, &mut self.state.scratch.key);
+        let stored = self.value(&self.state.scratch.key)?.ok_or_else(|| Need::Header(object.clone()))?;
         Ok(header_or_none(object, stored)?)
     }
 

@@ -399,7 +399,7 @@ impl StagedObject {
         for (index, staged) in std::mem::take(&mut self.segments) {
             effects.refer_all(&staged.mapping, -1);
             // Whoever needs it again, because this does not come about, finds it in the database.
-            sources.state.cached.forget_segment(header.number, index);
+            sources.state.caches.metadata_mut().forget_segment(header.number, index);
             if header.segments.contains(index) && staged.link.is_none() {
                 effects.changes.delete(|out| encode_segment_key(header.number, index, out));
             }

@@ -22,7 +22,6 @@ use super::{
     engine::Engine,
     external_journal,
     fsck::{self, FsckDepth, FsckReport, HearProgress, Problem, RepairMode},
-    pace::Pace,
     replay::{self, EngineMemory},
     state::{Change, State},
     superblock::{Identity, Layout, SUPERBLOCK_BYTES, SUPERBLOCK_OFFSETS, Superblock},
@@ -351,25 +350,23 @@ impl DiskStore {
     /// and thin devices; a file gives the space back to its file system, which may then be short of it later. A growing
     /// store returns its free space anyway.
     pub fn discard_free_space(&self) {
-        self.engine.state().discards = !self.engine.layout.is_growing;
+        self.engine.state().space.set_discards(!self.engine.layout.is_growing);
     }
 
     /// From now on a [`StoreRead::Stored`], such as that of a deep scrub, rewrites the fragmented ranges that it reads.
     pub fn defragment_on_scrub(&self) {
-        self.engine.state().defragments = true;
+        self.engine.state().defragmentation.is_enabled = true;
     }
 
     /// Enables [`Self::defragment_on_scrub`], and extends it to each read of a head object that takes many device reads.
     pub fn defragment_on_read(&self) {
         self.defragment_on_scrub();
-        self.engine.state().defragments_for_clients = true;
+        self.engine.state().defragmentation.is_for_clients = true;
     }
 
     /// Makes a growing store count only its share of the file system's free space as capacity. `stores` includes it.
     pub fn share_file_system(&self, stores: NonZeroU32) {
-        if let Some(growth) = &mut self.engine.state().growth {
-            growth.sharers = stores;
-        }
+        self.engine.state().space.set_sharers(stores);
     }
 
     /// Checks the store against itself. Nothing should be submitted meanwhile.
@@ -419,7 +416,7 @@ impl DiskStore {
     }
 
     fn sharers(&self) -> u32 {
-        self.engine.state().growth.as_ref().map_or(1, |growth| growth.sharers.get())
+        self.engine.state().space.sharers()
     }
 
     fn threads(&self) -> MutexGuard<'_, Vec<JoinHandle<()>>> {
@@ -432,7 +429,7 @@ impl DiskStore {
             let mut state = self.engine.state();
             let refusal = state.refusal.get_or_insert(reason).clone();
             self.engine.notify_all();
-            (super::engine::take_waiting(&mut state), refusal)
+            (state.take_waiting(), refusal)
         };
         for done in waiting.0 {
             done(Err(waiting.1.clone()));
@@ -507,7 +504,7 @@ impl ObjectStore for DiskStore {
         {
             let mut state = self.engine.state();
             state.shares_segments = release >= Release::SIXTH;
-            state.clone_cache.expire(now());
+            state.caches.expire_clones(now());
             state.fit_caches();
         }
         if release >= Release::SIXTH {
@@ -523,7 +520,7 @@ impl ObjectStore for DiskStore {
     }
 
     fn set_full_ratio(&self, permille: u32) {
-        self.engine.state().full_permille = permille;
+        self.engine.state().space.set_full_permille(permille);
     }
 
     fn take_damaged(&self) -> Vec<ObjectId> {
@@ -557,7 +554,7 @@ impl ObjectStore for DiskStore {
             if let Some(refusal) = &state.refusal {
                 return Err(refusal.clone());
             }
-            state.closing = true;
+            state.intake.close();
         }
         drop(engine.wait_prepared());
         while engine.step_journal() {}
@@ -590,14 +587,14 @@ fn run(engine: &Engine, signal: &Condvar, has_work: impl Fn(&mut State) -> bool,
 }
 
 fn run_prepare(engine: &Engine) {
-    let has_work = |state: &mut State| !state.unprepared.is_empty() && !state.preparing;
+    let has_work = |state: &mut State| state.intake.has_work();
     run(engine, &engine.signals.prepare, has_work, || {
         engine.step_prepare();
     });
 }
 
 fn run_prefetch(engine: &Engine) {
-    let has_work = |state: &mut State| !state.prefetches.is_empty();
+    let has_work = |state: &mut State| state.intake.has_prefetches();
     run(engine, &engine.signals.prefetch, has_work, || {
         engine.step_prefetch();
     });
@@ -605,11 +602,11 @@ fn run_prefetch(engine: &Engine) {
 
 /// A batch is carried out when it is large, or when its oldest record has waited for a moment.
 fn run_apply(engine: &Engine) {
-    let is_enough = |state: &State| state.refusal.is_some() || state.apply_bytes >= engine.apply_batch_bytes;
+    let is_enough = |state: &State| state.refusal.is_some() || state.journal.apply_bytes() >= engine.apply_batch_bytes;
     run(
         engine,
         &engine.signals.apply,
-        |state| !state.apply_queue.is_empty(),
+        |state| state.journal.has_records_to_apply(),
         || {
             let waited =
                 engine.signals.apply.wait_timeout_while(engine.state(), BEFORE_APPLY, |state| !is_enough(state));
@@ -624,7 +621,7 @@ fn run_checkpoint(engine: &Engine) {
         engine,
         &engine.signals.checkpoint,
         |state| {
-            state.checkpoint_woken = false;
+            state.write_back.set_thread_woken(false);
             engine.wants_checkpoint(state)
         },
         || {
@@ -669,7 +666,7 @@ enum JournalWork {
 /// Waits for a group: as long as its pace says for those that are likely to come, and without an end for the first.
 fn next_journal_work(engine: &Engine, is_at_rest: bool) -> Option<JournalWork> {
     let mut state = engine.state();
-    let pace = std::mem::replace(&mut state.pace, Pace::AT_ONCE);
+    let pace = state.pacing.take_pace();
     if pace.records > 1 {
         state = sleep_until_queued(engine, state, pace.records, pace.patience);
     }
@@ -677,15 +674,15 @@ fn next_journal_work(engine: &Engine, is_at_rest: bool) -> Option<JournalWork> {
         if state.refusal.is_some() {
             return None;
         }
-        if state.records_for_journal() > 0 {
+        if state.journal.ready_count() > 0 {
             return Some(JournalWork::Group);
         }
-        let groups = state.group_count;
-        let (wait, otherwise) = if state.certain_through < state.durable_through {
+        let groups = state.journal.group_count();
+        let (wait, otherwise) = if !state.journal.is_certain() {
             (IDLE_BEFORE_CERTAIN, Some(JournalWork::Certain))
         } else {
-            state.journal_rests = true;
-            let quiet = now().saturating_sub(state.written_at);
+            state.pacing.begin_rest();
+            let quiet = state.pacing.quiet_time();
             if is_at_rest {
                 (Duration::MAX, None)
             } else {
@@ -695,7 +692,7 @@ fn next_journal_work(engine: &Engine, is_at_rest: bool) -> Option<JournalWork> {
         };
         state = sleep_until_queued(engine, state, 1, wait);
         // Others may have written groups meanwhile, on threads of their own.
-        let is_idle = state.journal_queue.is_empty() && state.group_count == groups;
+        let is_idle = state.journal.queued().is_empty() && state.journal.group_count() == groups;
         if otherwise.is_some() && is_idle && state.refusal.is_none() {
             return otherwise;
         }
@@ -709,19 +706,18 @@ fn sleep_until_queued<'a>(
     records: usize,
     wait: Duration,
 ) -> MutexGuard<'a, State> {
-    let rests = state.journal_rests;
+    let rests = state.pacing.rests();
     let too_few = |state: &mut State| {
         // Anew after each wake-up: another thread may have written the records that it was for.
-        state.journal_wakes_at = records;
-        state.refusal.is_none() && state.records_for_journal() < records && state.journal_rests == rests
+        state.pacing.sleep_until(records);
+        state.refusal.is_none() && state.journal.ready_count() < records && state.pacing.rests() == rests
     };
     let (mut state, _) = engine
         .signals
         .journal
         .wait_timeout_while(state, wait, too_few)
         .expect("a panic under the state's lock is a broken invariant");
-    state.journal_wakes_at = 0;
-    state.journal_rests = false;
+    state.pacing.note_awake();
     state
 }
 
@@ -739,7 +735,7 @@ mod tests {
         let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
         let end = now() + Duration::from_secs(10);
         let falls_asleep = || {
-            while engine.state().journal_wakes_at == 0 && now() < end {
+            while !engine.state().pacing.is_asleep() && now() < end {
                 std::thread::yield_now();
             }
             now() < end
@@ -747,7 +743,7 @@ mod tests {
         std::thread::scope(|scope| {
             scope.spawn(|| drop(sleep_until_queued(&engine, engine.state(), 1, Duration::from_secs(10))));
             assert!(falls_asleep());
-            engine.state().journal_wakes_at = 0;
+            assert!(engine.state().pacing.take_wake_up(1));
             engine.signals.journal.notify_one();
             assert!(falls_asleep(), "it asks to be woken");
             engine.submit_config(Vec::new(), Box::new(drop));

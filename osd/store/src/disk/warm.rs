@@ -44,7 +44,7 @@ pub(crate) fn warm_reads<'a>(state: &State, reads: impl Iterator<Item = &'a Stor
         StoreRead::Data { object, extent } | StoreRead::Unchecked { object, extent } => Some((object, extent.offset)),
         _ => None,
     });
-    let units = step(find(state, reads).places, |place| state.data.guess(&place));
+    let units = step(find(state, reads).places, |place| state.caches.guess_unit(place));
     units.iter().for_each(|bytes| _ = black_box(bytes.first().copied()));
 }
 
@@ -53,8 +53,8 @@ fn find<'a, 'b>(state: &'a State, wanted: impl Iterator<Item = (&'b ObjectId, u6
     // Nobody has checked them yet.
     let wanted = wanted.filter(|(_, offset)| *offset < OBJECT_BYTES_MAX).take(TOGETHER);
     let headers = step(wanted, |(object, offset)| {
-        black_box((state.changes_of(object), state.prepared_count_for(Some(object))));
-        Some((state.cached.guess_header(object)?, offset))
+        black_box((state.caches.changes_of(object), state.intake.ticket_for(Some(object))));
+        Some((state.caches.metadata().guess_header(object)?, offset))
     });
     headers.iter().for_each(|(header, _)| header.warm());
     let mut places = Few::new();
@@ -66,11 +66,11 @@ fn find<'a, 'b>(state: &'a State, wanted: impl Iterator<Item = (&'b ObjectId, u6
             places.push(Segment::decode(copy).ok()?.unit(unit).place);
             return None;
         }
-        Some(((outline.number, index), state.cached.guess_segment(outline.number, index)?, unit))
+        Some(((outline.number, index), state.caches.metadata().guess_segment(outline.number, index)?, unit))
     });
     let segments = step(&entries, |(key, segment, _)| Some((*key, &***segment)));
     places.extend(entries.iter().map(|(_, segment, unit)| segment.unit(*unit).place));
-    places.iter().for_each(|place| _ = black_box(state.unwritten.newest(*place)));
+    places.iter().for_each(|place| _ = black_box(state.write_back.journaled_bytes(*place)));
     Found { segments, places }
 }
 

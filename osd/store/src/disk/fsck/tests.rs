@@ -279,10 +279,10 @@ fn what_only_another_copy_knows_is_told_and_left() {
 fn a_bitmap_that_does_not_fit_the_metadata_is_told() {
     let (device, keys, _) = planted();
     let engine = open(&device, &keys).expect("open");
-    engine.state().allocator.set_used(1800);
+    engine.state().space.allocator_mut().set_used(1800);
     let (_, header) = header_of(&keys, 1);
     let (_, segment) = segment_of(&keys, header.number, 0);
-    engine.state().shared.set_further(segment.unit(0).place, 4);
+    engine.state().space.shared_mut().set_further(segment.unit(0).place, 4);
     let report = engine.fsck(FsckDepth::Metadata).expect("fsck");
     assert_eq!(names(&report), ["allocation", "references"]);
 }

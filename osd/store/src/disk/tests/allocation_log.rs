@@ -50,11 +50,11 @@ fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
             for step in 0..30 {
                 // In every third round, all records have summaries. The other rounds have some or none.
                 engine.state().shares_segments = true;
-                engine.state().is_slow = random.chance(round % 3, 2);
+                engine.state().pacing.set_slow(random.chance(round % 3, 2));
                 let transaction =
                     if seed % 3 == 2 { family_transaction(&mut random) } else { transaction(&mut random) };
                 model.apply(&transaction).unwrap();
-                let tail = engine.state().tail_sequence;
+                let tail = engine.state().journal.tail().sequence;
                 engine.submit(Change::Objects(transaction), Box::new(|result| assert_eq!(result, Ok(()))));
                 if step == 29 {
                     settle(&engine)
@@ -65,7 +65,7 @@ fn a_start_after_a_crash_reads_only_the_segments_of_the_journal() {
                 if begins {
                     engine.begin_allocation_log().unwrap();
                 }
-                if begins || engine.state().tail_sequence != tail || random.chance(1, 20) {
+                if begins || engine.state().journal.tail().sequence != tail || random.chance(1, 20) {
                     flushed = keys.content();
                 }
             }

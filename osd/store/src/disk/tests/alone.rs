@@ -43,9 +43,9 @@ fn committed() -> CommitCallback {
 /// Whether a turn of so many writes is durable when it has been submitted, where so many were in flight last.
 fn is_committed_here(engine: &Engine, count: usize, in_flight: usize) -> bool {
     // On a busy machine the last group may have taken longer than a caller waits for.
-    engine.state().commits_here_from = Some(in_flight);
+    engine.state().pacing.commit_here_from(in_flight);
     engine.submit_together((0..count).map(|_| (write(), committed())).collect(), Then::Wait);
-    let is_committed = engine.state().journal_queue.is_empty();
+    let is_committed = engine.state().journal.queued().is_empty();
     while engine.step_journal() {}
     is_committed
 }
@@ -72,7 +72,7 @@ fn the_beginning_of_a_turn_is_no_reason_for_a_group() {
         // A refusal is told in the middle of its turn, when others can have the state.
         let look = || -> CommitCallback {
             let (engine, sender) = (Arc::clone(&engine), sender.clone());
-            Box::new(move |_| sender.send(engine.state().records_for_journal()).expect("room"))
+            Box::new(move |_| sender.send(engine.state().journal.ready_count()).expect("room"))
         };
         let turn = (0..3).flat_map(|_| [(too_long(), look()), (write(), committed())]);
         engine.submit_together(turn.collect(), Then::GoOn);

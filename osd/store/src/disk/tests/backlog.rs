@@ -30,7 +30,7 @@ fn a_second_replay_does_not_write_a_freed_block_over_newer_data() {
     outcome(&engine, Transaction::of(vec![StoreOp::Remove { object: object(0) }])).unwrap();
 
     let (engine, newer) = (open(&device, &keys).unwrap(), colliding(2).repeat(8));
-    assert_eq!(engine.state().tail_sequence, 1);
+    assert_eq!(engine.state().journal.tail().sequence, 1);
     assert_eq!(engine.usage().unwrap().used_bytes, 4 * 4096);
     outcome(&engine, put(newer.clone())).unwrap();
 
@@ -38,5 +38,5 @@ fn a_second_replay_does_not_write_a_freed_block_over_newer_data() {
     let read = StoreRead::Data { object: object(0), extent: Extent { offset: 0, length: 1 << 20 } };
     assert!(engine.read(&read) == Ok(StoreReadResult::Data(newer.into())));
     assert_eq!(engine.fsck(FsckDepth::Data).unwrap().problems, []);
-    assert_eq!(engine.state().unreleased_units, 0);
+    assert_eq!(engine.state().space.unreleased_units(), 0);
 }

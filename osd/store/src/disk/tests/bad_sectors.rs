@@ -82,7 +82,7 @@ fn either_superblock_finds_a_wrapped_journal_whose_written_blocks_need_not_be_re
             (0..80).for_each(|turn| outcome(&engine, write(1 + turn % 4, 0, 4096)).unwrap());
             engine.step_checkpoint(scope);
         }
-        let last_payload = engine.layout.ring_start + (engine.state().head_position - 4096) % RING_BYTES;
+        let last_payload = engine.layout.ring_start + (engine.state().journal.head_position() - 4096) % RING_BYTES;
         engine.step_certain();
         [offset, last_payload].into_iter().for_each(|offset| device.make_unreadable(offset));
         assert_eq!(conditions(&open(&device, &keys).unwrap()), "iiii");

@@ -137,7 +137,7 @@ fn a_transaction_that_waits_holds_up_only_reads_that_it_concerns() {
     assert!(matches!(engine.try_read(&meta(1)), TryRead::Waits));
     assert!(matches!(engine.try_read(&meta(2)), TryRead::Answer(Ok(StoreReadResult::Meta(Some(_))))));
     engine.read(&meta(3)).expect("read");
-    assert_eq!(engine.state().unprepared.len(), 2);
+    assert_eq!(engine.state().intake.queued_count(), 2);
     assert_eq!(engine.read(&meta(1)), Ok(StoreReadResult::Meta(None)));
 }
 
@@ -145,14 +145,14 @@ fn a_transaction_that_waits_holds_up_only_reads_that_it_concerns() {
 fn new_objects_soon_need_no_disk_and_old_ones_are_not_taken_for_new() {
     let (engine, _) = opened();
     submit(&engine, write(OBJECTS));
-    assert!(!engine.state().is_prepared(), "nothing is known of the names yet");
+    assert!(!engine.state().intake.is_prepared(), "nothing is known of the names yet");
     // The first filters of this little memory are too small, and each batch tries one.
     for number in OBJECTS + 1..OBJECTS + 5 {
         submit(&engine, write(number));
         engine.settle().expect("settle");
     }
     submit(&engine, write(100));
-    assert!(engine.state().is_prepared());
+    assert!(engine.state().intake.is_prepared());
     for number in 0..OBJECTS {
         assert!(matches!(engine.read(&meta(number)), Ok(StoreReadResult::Meta(Some(_)))));
     }

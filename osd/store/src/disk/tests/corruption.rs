@@ -50,9 +50,9 @@ fn no_flipped_bit_leads_to_wrong_bytes() {
                 0 => random.below(4096) + (64 << 10) * random.below(2),
                 1 => {
                     let state = engine.state();
-                    let used = state.ring_used().max(1);
+                    let used = state.journal.ring_used().max(1);
                     superblock.layout.ring_start
-                        + (state.tail_position + random.below(used)) % superblock.layout.ring_bytes
+                        + (state.journal.tail().position + random.below(used)) % superblock.layout.ring_bytes
                 }
                 _ => {
                     let data = content.len() as u64 - superblock.layout.data_start;
@@ -117,7 +117,7 @@ fn committed_singly(device: &Arc<MemoryDevice>, keys: &Arc<MemoryKeyValue>) -> V
     let engine = open(device, keys).expect("open");
     let mut positions = Vec::new();
     for number in 0..4 {
-        positions.push(engine.state().head_position);
+        positions.push(engine.state().journal.head_position());
         submit(&engine, write(number, 0, 1, 4096));
         settle(&engine);
     }
@@ -157,7 +157,7 @@ fn an_idle_store_makes_its_tail_certain() {
     let old_keys = keys.content();
     let position = {
         let engine = open(&device, &keys).expect("open");
-        let position = engine.state().head_position;
+        let position = engine.state().journal.head_position();
         submit(&engine, write(1, 0, 1, 100));
         settle(&engine);
         assert!(engine.step_certain());

@@ -140,7 +140,7 @@ fn aged_image(hours: u64, kept: u64) -> Store {
 /// The device reads that a client causes, and the data.
 fn read_image(store: &Store) -> (u64, Bytes) {
     store.engine.settle().unwrap();
-    store.engine.state().clone_cache.clear();
+    store.engine.state().caches.clear_clones();
     let before = store.engine.counts().device.reads;
     let data = store.data(&whole(0)).unwrap();
     (store.engine.counts().device.reads - before, data)
@@ -150,8 +150,8 @@ fn read_image(store: &Store) -> (u64, Bytes) {
 fn a_fragmented_read_makes_the_next_one_sequential() {
     for (hours, is_slow, is_rewritten) in [(1, false, false), (1, true, true), (20, false, true), (20, true, true)] {
         let store = aged_image(hours, 2);
-        store.engine.state().defragments_for_clients = true;
-        store.engine.state().is_slow = is_slow;
+        store.engine.state().defragmentation.is_for_clients = true;
+        store.engine.state().pacing.set_slow(is_slow);
         let (used, records) = (store.used_bytes(), store.engine.counts().records);
         let [(first, data), (second, same), _] = [(); 3].map(|()| read_image(&store));
         println!("{hours} hours: {first} reads, and then {second}");
@@ -185,7 +185,7 @@ fn a_scrub_makes_an_image_sequential_at_any_age_of_its_snapshot_schedule() {
 fn reference_counts_take_memory_for_changes_and_not_for_shared_bytes() {
     let store = scheduled(1, 0, None);
     store.commit(vec![StoreOp::Clone { source: object(0), target: clone_of(0, 1) }]);
-    assert_eq!(store.engine.state().shared.memory_bytes(), 0);
+    assert_eq!(store.engine.state().space.shared().memory_bytes(), 0);
     // Clones of earlier releases count all blocks. In the others, the changed segments have up to four versions.
     for (further, changed_every, mebibytes_max) in [(1, 1024, 5), (48, 1024, 20), (3, 64, 90)] {
         for gibibytes in [2, 20] {
@@ -222,7 +222,7 @@ fn a_file_grows_for_large_writes_instead_of_scattering_them() {
     let commit = |op| {
         submit(&engine, op);
         while engine.step_prepare() {}
-        let runs = engine.state().pending_runs.len();
+        let runs = engine.state().write_back.pending_run_count();
         settle(&engine);
         engine.step_resize();
         runs
@@ -241,7 +241,7 @@ fn engine_after(commit_time: Duration, ring_bytes: u64, memory_bytes: usize) -> 
     replay::format(&*device, &*keys, identity(), Some(ring_bytes)).unwrap();
     let engine =
         replay::open(device, keys, StoreOptions { memory_bytes, journal_bytes: None }.engine_memory()).unwrap();
-    engine.state().small_commit_time = commit_time;
+    engine.state().pacing.set_small_commit_time(commit_time);
     engine.pace_commits();
     engine
 }
@@ -251,7 +251,7 @@ fn random_writes(engine: &Engine, write_back: impl Fn()) -> Vec<u64> {
     (0..16).for_each(|number| submit(engine, write(number, 0, vec![1; 4 << 20].into())));
     engine.settle().unwrap();
     let (mut random, mut writes) = (SeededRandom::new(Seed(1)), Vec::new());
-    while engine.state().head_position < 3 * engine.layout.ring_bytes {
+    while engine.state().journal.head_position() < 3 * engine.layout.ring_bytes {
         let before = engine.counts().device.writes;
         (0..16).for_each(|number| submit(engine, write(number, random.below(1024) * 4096, vec![2; 4096].into())));
         engine.step_journal();
@@ -287,10 +287,10 @@ fn the_write_back_behind_one_commit_does_not_grow_with_the_journal_of_a_slow_dev
 fn commits_wait_in_small_steps_for_a_write_back_that_lags() {
     let engine = engine_after(Duration::from_millis(4), 20 * MIB, 1 << 30);
     let writes = random_writes(&engine, || {
-        engine.state().small_commit_time = Duration::from_millis(4);
+        engine.state().pacing.set_small_commit_time(Duration::from_millis(4));
         engine.pace_commits();
         // The checkpoint's thread only begins and ends each sweep.
-        let is_between = |state: &State| state.sweep.is_some() && state.ring_used() < 18 * MIB;
+        let is_between = |state: &State| state.write_back.is_sweeping() && state.journal.ring_used() < 18 * MIB;
         if !is_between(&engine.state()) {
             run_checkpoints(&engine);
         }
@@ -318,20 +318,20 @@ fn a_start_under_continuous_scattered_writes_leaves_the_write_back_to_later_comm
         (0..16).for_each(|number| submit(&engine, write(number, 0, vec![1; 4 << 20].into())));
         engine.settle().unwrap();
         let mut fullest = 0;
-        while engine.state().head_position < ring_bytes {
+        while engine.state().journal.head_position() < ring_bytes {
             commit(&engine);
-            fullest = fullest.max(engine.state().ring_used());
+            fullest = fullest.max(engine.state().journal.ring_used());
         }
-        while engine.state().ring_used() < fullest / 20 * 19 {
+        while engine.state().journal.ring_used() < fullest / 20 * 19 {
             commit(&engine);
         }
 
         let (before, memory) =
             (engine.counts().device, StoreOptions { memory_bytes, journal_bytes: None }.engine_memory());
         let engine = replay::open(engine.device, engine.keys, memory).unwrap();
-        let (after, waiting) = (engine.counts().device, engine.state().unwritten.version_count());
+        let (after, waiting) = (engine.counts().device, engine.state().write_back.waiting_count());
         let (reads, writes) = (after.reads - before.reads, after.writes - before.writes);
-        let is_behind = || engine.state().sweep.is_some();
+        let is_behind = || engine.state().write_back.is_sweeping();
         let later = std::iter::from_fn(|| is_behind().then(|| commit(&engine))).max().unwrap();
         println!("{waiting} blocks: {reads} reads, {writes} writes, and up to {later} behind a commit");
         assert!(waiting > 512 && writes == 3 && reads <= 2 * ring_bytes / MIB + 6 && later <= 16 * 16);
@@ -388,6 +388,6 @@ fn an_idle_slow_device_keeps_few_scattered_writes_for_a_replay() {
         while !engine.step_rest() {
             run_checkpoints(&engine);
         }
-        assert_eq!(engine.state().ring_used() == 0, is_trimmed, "{overwrites} overwrites");
+        assert_eq!(engine.state().journal.ring_used() == 0, is_trimmed, "{overwrites} overwrites");
     }
 }

@@ -113,7 +113,7 @@ impl Driver {
     /// A turn that its caller writes himself where nothing waits before it, however long this machine took for the last group.
     fn submit_turn(&self, engine: &Engine) {
         let turn: Vec<_> = (0..=self.draw(2)).map(|_| self.next_transaction()).collect();
-        engine.state().commits_here_from = Some(1);
+        engine.state().pacing.commit_here_from(1);
         engine.submit_together(turn, Then::Wait);
     }
 
@@ -145,7 +145,7 @@ impl Driver {
         let running = self.running.lock().expect("not poisoned").clone();
         // Freed units are taken again at once where the store believes that they may be.
         if self.draw(2) == 0 {
-            engine.state().allocator.rewind();
+            engine.state().space.allocator_mut().rewind();
         }
         if self.workload != Workload::Mixed && running.is_empty() && self.draw(4) == 0 {
             let found = engine.read(&scrub_read(0));
@@ -165,7 +165,7 @@ impl Driver {
             _ => Step::Checkpoint,
         };
         // A journal step with a full ring would itself run the step that is waiting for it here.
-        let roomy = engine.state().ring_used() < engine.layout.ring_bytes / 2;
+        let roomy = engine.state().journal.ring_used() < engine.layout.ring_bytes / 2;
         if running.contains(&step) || (!running.is_empty() && step == Step::Journal && !roomy) {
             return;
         }
@@ -223,8 +223,8 @@ fn record_after(
     let held = number_in(engine.read(&StoreRead::Meta { object: counter() }));
     tape.record(TapeEvent::Mark(held));
     // A device in memory spoils what is discarded.
-    engine.state().discards = seed.0.is_multiple_of(2) && !engine.layout.is_growing;
-    engine.state().defragments = workload != Workload::Mixed;
+    engine.state().space.set_discards(seed.0.is_multiple_of(2) && !engine.layout.is_growing);
+    engine.state().defragmentation.is_enabled = workload != Workload::Mixed;
     let driver = Arc::new(Driver {
         seed,
         workload,
@@ -248,7 +248,7 @@ fn record_after(
             engine.begin_allocation_log().expect("create the allocation log");
         }
         engine.state().shares_segments = !seed.0.is_multiple_of(4) && step >= 30;
-        engine.state().is_slow = step % 50 >= 15;
+        engine.state().pacing.set_slow(step % 50 >= 15);
         driver.work(&engine);
     }
     device.set_hook(|| {});
@@ -413,7 +413,7 @@ fn image_with_backlog(recorded: &Recorded, random: &mut SeededRandom) -> (Memory
         let (device, keys) =
             (MemoryDevice::with_content(device.content()), MemoryKeyValue::with_content(keys.content()));
         let engine = open(&Arc::new(device), &Arc::new(keys)).expect("open");
-        engine.state().sweep.is_some()
+        engine.state().write_back.is_sweeping()
     });
     found.expect("the run has journaled blocks")
 }

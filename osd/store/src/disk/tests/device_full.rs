@@ -152,7 +152,7 @@ fn filled_as_fast_as_writes_come_then_crashed_then_emptied_and_filled_again() {
         }
         settle(&engine);
         let state = engine.state();
-        assert_eq!(state.allocator.free_units(), state.reserve_units, "seed {seed}: to the last unit");
+        assert_eq!(state.space.free_units(), state.space.reserve_units(), "seed {seed}: to the last unit");
         drop(state);
         let outcomes: Vec<Result<()>> =
             outcomes.lock().expect("not poisoned").iter().cloned().map(|one| one.expect("answered once")).collect();
@@ -236,14 +236,14 @@ fn data_that_others_build_on_may_use_what_is_kept_back() {
     while outcome(&engine, write(number, 0, 4096)).is_ok() {
         number += 1;
     }
-    let kept = engine.state().reserve_units;
-    assert_eq!(engine.state().allocator.free_units(), kept);
+    let kept = engine.state().space.reserve_units();
+    assert_eq!(engine.state().space.free_units(), kept);
     let used = engine.usage().expect("usage").used_bytes;
     assert_eq!(outcome(&engine, Transaction::of(vec![StoreOp::Remove { object: object(0) }])), Ok(()));
     assert_eq!(engine.usage().expect("usage").used_bytes, used - 4096, "what is given back counts as free at once");
     engine.stop_at_refusal();
     assert_eq!(outcome(&engine, write(0, 0, 4096)), Ok(()));
-    assert_eq!(engine.state().reserve_units, kept.min(16));
+    assert_eq!(engine.state().space.reserve_units(), kept.min(16));
 }
 
 #[test]
@@ -295,7 +295,7 @@ fn metadata_beyond_a_record_of_the_ring_is_taken_and_its_units_come_back() {
     let mut engine = open(&device, &keys).expect("open");
     engine.stop_at_refusal();
     let model = MemoryStore::new();
-    let record_bytes_max = engine.state().record_bytes_max;
+    let record_bytes_max = engine.state().journal.record_bytes_max();
     let clone = StoreOp::Clone { source: object(1), target: object(2) };
     for (transaction, is_outside) in [
         (set_omap(1, 60), false),
@@ -303,11 +303,11 @@ fn metadata_beyond_a_record_of_the_ring_is_taken_and_its_units_come_back() {
         (Transaction::of(vec![clone]), true),
         (set_omap(3, 1000), true),
     ] {
-        let free = engine.state().allocator.free_units();
+        let free = engine.state().space.free_units();
         let told = outcome(&engine, transaction.clone());
         assert_eq!(told, Ok(()), "{record_bytes_max} bytes are a record's limit");
         model.apply(&transaction).expect("the model is large enough");
-        assert_eq!(engine.state().allocator.free_units() < free, is_outside);
+        assert_eq!(engine.state().space.free_units() < free, is_outside);
         // As after a crash: the journal tells all of it again.
         engine = open(&device, &keys).expect("open again");
         compare(&|read| engine.read(read), &model, "replayed");
@@ -321,5 +321,5 @@ fn metadata_beyond_a_record_of_the_ring_is_taken_and_its_units_come_back() {
     assert_eq!(*told.lock().expect("not poisoned"), Some(Ok(())), "so are the OSD's own values");
     assert_eq!(engine.read_config(&[2]).expect("read"), Some(Bytes::from(vec![2; 50_000])));
     assert_eq!(engine.fsck(FsckDepth::Data).expect("fsck").problems, []);
-    assert_eq!(engine.state().unreleased_units, 0);
+    assert_eq!(engine.state().space.unreleased_units(), 0);
 }

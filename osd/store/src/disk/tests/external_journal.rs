@@ -68,7 +68,7 @@ fn a_crash_keeps_what_was_acknowledged_whichever_device_loses_its_cache() {
         }
         let engine = open(device, journal, MemoryKeyValue::recorded(keys.content(), Arc::clone(&tapes[0]))).unwrap();
         let mut models = vec![MemoryStore::new()];
-        while engine.state().head_position < ring_bytes * 3 / 2 {
+        while engine.state().journal.head_position() < ring_bytes * 3 / 2 {
             let (number, tape) = (models.len() as u64, Arc::clone(&tapes[0]));
             let (transaction, model) = (numbered(transaction(&mut random), number), models.last().unwrap().clone());
             model.apply(&transaction).unwrap();
@@ -113,18 +113,18 @@ fn only_a_write_above_64_kibibytes_waits_for_the_data_device() {
     let engine = open(Arc::clone(&device), journal.into(), keys).unwrap();
     let uses_device = |objects: std::ops::Range<u64>, units: usize| {
         let before = device.counts();
-        let last = engine.state().durable_through + objects.end - objects.start;
+        let last = engine.state().journal.durable_through() + objects.end - objects.start;
         for number in objects {
             let write = StoreOp::Write { object: object(number), offset: 0, data: vec![7; units * 4096].into() };
             engine.submit(Change::Objects(Transaction::of(vec![write])), Box::new(Result::unwrap));
         }
         settle(&engine);
-        assert_eq!(engine.state().durable_through, last);
+        assert_eq!(engine.state().journal.durable_through(), last);
         let after = device.counts();
         engine.settle().unwrap();
         after != before
     };
-    while engine.state().head_position < 3 * WIDE_RING_BYTES {
+    while engine.state().journal.head_position() < 3 * WIDE_RING_BYTES {
         for (objects, units) in [(0..32, 1), (32..33, 3), (33..37, 8), (37..40, 16)] {
             assert!(!uses_device(objects, units), "{units} blocks");
         }

@@ -13,8 +13,8 @@ use super::{
         checkpoint::Scope,
         engine::Engine,
         fsck::FsckDepth,
-        growth::Urgency,
         replay,
+        state::Urgency,
         superblock::{Layout, SUPERBLOCK_OFFSETS, Superblock},
     },
     RING_BYTES,
@@ -230,7 +230,7 @@ fn roomy(is_slow: bool) -> Rig {
     let rig = Rig::new();
     rig.file.room.store(1 << 40, Ordering::Relaxed);
     rig.engine.usage().expect("usage");
-    rig.engine.state().is_slow = is_slow;
+    rig.engine.state().pacing.set_slow(is_slow);
     rig
 }
 
@@ -246,7 +246,7 @@ fn a_slow_device_grows_rarely_and_returns_its_advance_when_space_is_scarce() {
     assert!(flushes <= least + 3 * 3, "{flushes} flushes, and {least} without growth");
     rig.remove(1..12);
     assert!(rig.file.allocated_bytes() > 6 * MIB);
-    rig.engine.state().note_database_space(400 * MIB);
+    rig.engine.state().space.note_database_space(400 * MIB);
     rig.engine.step_resize();
     rig.check(1);
 }
@@ -292,7 +292,7 @@ fn a_full_file_system_is_a_full_store_and_removals_free_it() {
 #[test]
 fn a_store_that_has_lost_capacity_still_admits_the_writes_of_deletions() {
     let rig = Rig::new();
-    rig.engine.state().full_permille = 950;
+    rig.engine.state().space.set_full_permille(950);
     rig.put(0..6);
     // As on btrfs, where overwriting the journal takes further space.
     rig.file.room.store(KEPT_BYTES - 100 * MIB, Ordering::Relaxed);
@@ -305,7 +305,7 @@ fn a_store_returns_its_spare_when_its_database_needs_the_space() {
     let rig = Rig::new();
     rig.put(0..18);
     let allocated = rig.file.allocated_bytes();
-    rig.engine.state().note_database_space(400 * MIB);
+    rig.engine.state().space.note_database_space(400 * MIB);
     rig.engine.step_resize();
     assert!(rig.file.allocated_bytes() < allocated && !rig.engine.state().wants_resize());
     rig.check(18);
@@ -324,7 +324,7 @@ fn a_file_that_cannot_get_longer_makes_the_store_full() {
 fn stores_on_one_file_system_share_its_capacity() {
     let rig = Rig::new();
     let alone = rig.engine.usage().expect("usage").total_bytes;
-    rig.engine.state().growth.as_mut().expect("it grows").sharers = 4.try_into().expect("not zero");
+    rig.engine.state().space.set_sharers(4.try_into().expect("not zero"));
     assert!(rig.engine.usage().expect("usage").total_bytes.abs_diff(alone / 4) < MIB);
 }
 
@@ -332,14 +332,14 @@ fn stores_on_one_file_system_share_its_capacity() {
 fn a_store_keeps_its_capacity_during_a_growth() {
     for sharers in [1, 2] {
         let Rig { file, engine, .. } = Rig::new();
-        engine.state().growth.as_mut().expect("it grows").sharers = sharers.try_into().expect("not zero");
+        engine.state().space.set_sharers(sharers.try_into().expect("not zero"));
         let capacity = |engine: &Engine| engine.usage().expect("usage").total_bytes;
         let (before, engine, (sender, during)) = (capacity(&engine), Arc::new(engine), sync_channel(100));
         let observed = Arc::downgrade(&engine);
         let observer = move || sender.try_send(capacity(&observed.upgrade().expect("it is open"))).expect("has room");
         assert!(file.observer.set(Box::new(observer)).is_ok());
 
-        let free = engine.state().allocator.free_units();
+        let free = engine.state().space.free_units();
         assert!(engine.grow(8 * MIB / UNIT_BYTES, Urgency::Write, free));
         // The other store of two loses what this one gains.
         let after = before + 8 * MIB - 8 * MIB / u64::from(sharers);

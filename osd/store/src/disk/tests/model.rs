@@ -55,7 +55,7 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
     let (device, keys) = formatted(24 << 20);
     let (device, keys) = (Arc::new(device), Arc::new(ColdKeys::new(keys)));
     let mut engine = Arc::new(open(&device, &keys).expect("open"));
-    engine.state().discards = true;
+    engine.state().space.set_discards(true);
     let model = MemoryStore::new();
     let committed = Arc::new(AtomicU64::new(0));
     let mut submitted = 0;
@@ -66,7 +66,7 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
         }
         // Clones of both forms meet, as they do after an upgrade and after each start.
         engine.state().shares_segments = !seed.0.is_multiple_of(5) && step % 200 >= 40;
-        engine.state().is_slow = step % 70 >= 20;
+        engine.state().pacing.set_slow(step % 70 >= 20);
         match random.below(40) {
             0..=11 => {
                 let transaction = transaction(&mut random);
@@ -90,8 +90,8 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
                 engine.submit_config(vec![(key, value)], Box::new(|result| assert_eq!(result, Ok(()))));
             }
             13..=18 => {
-                engine.state().defragments = true;
-                engine.state().defragments_for_clients = true;
+                engine.state().defragmentation.is_enabled = true;
+                engine.state().defragmentation.is_for_clients = true;
                 let read = read(&mut random);
                 let expected = model.read(&read);
                 if let TryRead::Answer(found) = engine.try_read(&read) {
@@ -113,7 +113,7 @@ fn run(seed: Seed, transaction: fn(&mut SeededRandom) -> Transaction, read: fn(&
                 }
                 let opened = open(&device, &keys).unwrap_or_else(|error| panic!("{context}: reopen: {error}"));
                 engine = Arc::new(opened);
-                engine.state().discards = random.chance(1, 2);
+                engine.state().space.set_discards(random.chance(1, 2));
                 compare(&|read| engine.read(read), &model, &context);
             }
             21 => keys.is_cold.store(random.chance(1, 2), Ordering::Relaxed),

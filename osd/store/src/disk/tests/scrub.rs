@@ -92,7 +92,7 @@ impl Store {
         let disk = Arc::new(HardDisk { inner, reads: Mutex::default(), queue: Mutex::default() });
         let engine = replay::open(Arc::clone(&disk) as _, Arc::new(keys), small_memory()).unwrap();
         engine.stop_at_refusal();
-        engine.state().defragments = true;
+        engine.state().defragmentation.is_enabled = true;
         Self { engine, disk }
     }
 
@@ -228,7 +228,7 @@ fn few_rewrites_wait_for_a_journal_that_is_held_up() {
         images.clone().for_each(|image| store.write(image, block * 4096, vec![2; 4096].into()));
     }
     images.for_each(|image| _ = store.engine.read(&scrub_read(image)).unwrap());
-    assert_eq!(store.engine.state().journal_queue.len(), 16);
+    assert_eq!(store.engine.state().journal.queued().len(), 16);
 }
 
 #[test]
@@ -269,7 +269,7 @@ fn a_store_without_room_is_not_defragmented_and_keeps_running() {
 fn a_write_between_the_read_and_the_rewrite_is_kept() {
     let store = Store::with_image(24 << 20);
     store.commit(StoreOp::Remove { object: object(1) });
-    let changes = store.engine.state().changes_of(&object(0));
+    let changes = store.engine.state().caches.changes_of(&object(0));
     let (old, _) = store.image();
     store.write(0, 0, vec![0xee; 4096].into());
     store.engine.defragment(&object(0), changes, 0, &old);
@@ -304,9 +304,9 @@ fn a_device_that_has_lost_data_is_not_defragmented() {
 fn few_reads_of_clients_attempt_a_rewrite_that_has_no_room() {
     let store = Store::new(12 << 20);
     store.write_image(60, FAR_BYTES);
-    store.engine.state().defragments_for_clients = true;
+    store.engine.state().defragmentation.is_for_clients = true;
     for pause in (1..=16).rev().chain([16]) {
         assert_eq!(store.image().1, 61);
-        assert_eq!(store.engine.state().defragment_pause, pause);
+        assert_eq!(store.engine.state().defragmentation.pause, pause);
     }
 }

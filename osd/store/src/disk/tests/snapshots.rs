@@ -57,7 +57,7 @@ impl Store {
         let memory = StoreOptions { memory_bytes: 128 << 20, journal_bytes: None }.engine_memory();
         let engine = replay::open(Arc::clone(&device) as _, Arc::clone(&keys) as _, memory).unwrap();
         engine.state().shares_segments = true;
-        engine.state().defragments = true;
+        engine.state().defragmentation.is_enabled = true;
         Self { engine, device, keys }
     }
 
@@ -170,7 +170,7 @@ fn an_overwrite_in_place_replaces_the_cached_block() {
     store.scrub(clone_of(0, 1)).unwrap();
     store.commit([1, 2].map(|id| StoreOp::Remove { object: clone_of(0, id) }).into());
     store.commit(vec![StoreOp::Write { object: object(0), offset: 0, data: noise(1, 4096) }]);
-    assert_eq!(store.engine.state().unreleased_units, 0, "the last holder of a segment keeps its blocks");
+    assert_eq!(store.engine.state().space.unreleased_units(), 0, "the last holder of a segment keeps its blocks");
     store.engine.settle().unwrap();
     assert!(store.scrub(object(0)).unwrap().starts_with(&noise(1, 4096)));
 }
