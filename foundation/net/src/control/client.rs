@@ -124,7 +124,8 @@ fn unreachable(address: SocketAddr, what: &str) -> AttemptError {
 fn from_status(address: SocketAddr, status: &Status) -> AttemptError {
     match status.code() {
         Code::Unauthenticated => AttemptError::SessionLost,
-        Code::InvalidArgument | Code::Unimplemented | Code::OutOfRange | Code::ResourceExhausted => {
+        // Not `ResourceExhausted`: an overloaded server ends a connection with it, also after it has run the call.
+        Code::InvalidArgument | Code::Unimplemented | Code::OutOfRange => {
             AttemptError::Final(Error::invalid(format!("{address} rejected the message: {}", status.message())))
         }
         _ => {
@@ -588,5 +589,17 @@ impl MapStream {
                 None
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_overloaded_server_is_asked_again_and_an_oversized_message_is_not_repeated() {
+        let outcome = |status: Status| from_status(SocketAddr::from(([192, 0, 2, 1], 3300)), &status);
+        assert!(matches!(outcome(Status::resource_exhausted("too many resets")), AttemptError::Unreachable(_)));
+        assert!(matches!(outcome(Status::out_of_range("message length too large")), AttemptError::Final(_)));
     }
 }
