@@ -24,10 +24,11 @@ use crate::{
 /// The id of the default CRUSH rule, which puts replicas on different hosts.
 pub(crate) const HOST_RULE: u32 = 0;
 
-/// Lowers the default pool size to the number of OSDs, in a cluster that has no pools yet. The record goes to whatever
+/// Lowers the default pool size to the number of OSDs, in a cluster that has no data yet. The record goes to whatever
 /// raises the size again: the monitors, or the next `ika up`.
 pub(crate) async fn fit_new_cluster(folder: &mut Folder, admin: &Cluster, osds: u32) -> Result<()> {
-    if reduced_size(osds as usize).is_none() || !admin.map().pools.is_empty() {
+    let map = admin.map();
+    if reduced_size(osds as usize).is_none() || !(map.pools.is_empty() || map.osds.is_empty()) {
         return Ok(());
     }
     match folder.managed() {
@@ -37,6 +38,27 @@ pub(crate) async fn fit_new_cluster(folder: &mut Folder, admin: &Cluster, osds: 
     command(admin, "config set", &[("who", "global"), ("name", SIZE_OPTION), ("value", &osds.to_string())])
         .await
         .map(drop)
+}
+
+/// Gives the pools that commands have created during a server's first start the size and the failure domain of a later
+/// pool. Before the OSDs were there, they got three replicas on different hosts, and would never become active.
+pub(crate) async fn fit_early_pools(admin: &Cluster) -> Result<()> {
+    let map = admin.refresh_map().await.context("get the cluster map")?;
+    let size = configured_size(&map).unwrap_or(FULL_SIZE);
+    for pool in map.pools.values().filter(|pool| pool.crush_rule == HOST_RULE) {
+        let mut changes = Vec::new();
+        if pool.size == FULL_SIZE && size < FULL_SIZE {
+            changes.push(format!("size {size} --yes-i-really-mean-it"));
+        }
+        if map.osds.len() > 1 {
+            changes.extend(["osd", "auto"].map(|domain| format!("failure_domain {domain}")));
+        }
+        for change in changes {
+            let words: Vec<&str> = ["osd", "pool", "set", &pool.name].into_iter().chain(change.split(' ')).collect();
+            admin.command_line(&words, Vec::new()).await.with_context(|| format!("run `{}`", words.join(" ")))?;
+        }
+    }
+    Ok(())
 }
 
 /// Has the monitors raise the pools that have the lowered size, one replica at a time, as far as the OSDs allow.

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Result, anyhow, ensure};
 use tests_daemons::{Processes, temporary_folder};
 
-use super::{MIB, Running, S3, USER, eventually, ika, in_own_network, run, server};
+use super::{MIB, Running, S3, USER, eventually, ika, in_own_network, run, server, wait_for_replicas};
 
 fn send(request: &str) -> Result<TcpStream> {
     let mut stream = TcpStream::connect("127.0.0.1:7480")?;
@@ -182,5 +182,24 @@ fn the_port_opens_early_with_a_floating_address_and_follows_its_removal() -> Res
         })
         .await?;
         running.stop()
+    })
+}
+
+#[test]
+fn a_pool_that_is_created_during_the_first_start_fits_the_directories() -> Result<()> {
+    in_own_network("early_requests::a_pool_that_is_created_during_the_first_start_fits_the_directories", async {
+        for count in [1, 2] {
+            let directory = temporary_folder()?;
+            let [data, second] = ["data", "second"].map(|name| directory.path().join(name));
+            let _processes = Processes { folder: data.clone() };
+            let running = Running::spawn(&mut server(&[data.as_path(), &second][..count])?)?;
+            eventually("the key exists", || Ok(std::fs::metadata(data.join("client.admin.keyring"))?)).await?;
+            // The command waits for the monitor, and so arrives before the OSDs.
+            ika(&data, "osd pool create early 4")?;
+            let running = running.wait_until_it_says("is ready").await?;
+            wait_for_replicas(&data, count as u64).await?;
+            running.stop()?;
+        }
+        Ok(())
     })
 }
