@@ -121,13 +121,6 @@ class Case(unittest.TestCase):
 
 
 class OneMount(Case):
-    def test_no_file_handle_is_given_out_that_could_become_stale(self):
-        handle, mount_id = ctypes.create_string_buffer(struct.pack("I", 128), 136), ctypes.c_int()
-        result = LIBC.name_to_handle_at(-100, bytes(self.a), handle, ctypes.byref(mount_id), 0)
-        # Earlier kernels do not let a mount refuse.
-        can_refuse = [int(part) for part in os.uname().release.split("-")[0].split(".")[:2]] >= [6, 9]
-        self.assertEqual(ctypes.get_errno() if result else 0, errno.EOPNOTSUPP if can_refuse else 0)
-
     def test_links_and_open_after_unlink(self):
         file, link = self.a / "file", self.a / "link"
         fd = self.open(file)

@@ -24,8 +24,6 @@ pub mod feature {
     pub const INIT_EXT: u64 = 1 << 30;
     pub const EXPIRE_ONLY: u64 = 1 << 35;
     pub const DIRECT_IO_ALLOW_MMAP: u64 = 1 << 36;
-    /// The kernel then refuses `name_to_handle_at`. Otherwise it gives out handles that fail once it evicts the inode.
-    pub const NO_EXPORT_SUPPORT: u64 = 1 << 38;
     pub const RESEND: u64 = 1 << 39;
     pub const SYNCFS: u64 = 1 << 44;
     /// The mount option `nocache`. It is recorded with the flags, and never sent to the kernel.

@@ -57,7 +57,6 @@ const WANTED: u64 = feature::PARALLEL_DIROPS
     | feature::INIT_EXT
     | feature::EXPIRE_ONLY
     | feature::DIRECT_IO_ALLOW_MMAP
-    | feature::NO_EXPORT_SUPPORT
     | feature::RESEND
     | feature::SYNCFS;
 
