@@ -134,7 +134,8 @@ pub(crate) fn check_placement(map: &PublishedMap, osd: OsdId) -> Result<()> {
 /// [`check_placement`] for several OSDs, which the error calls `subject`.
 pub(crate) fn check_placement_without(map: &PublishedMap, osds: &[OsdId], subject: &str, advice: &str) -> Result<()> {
     let mut without = map.map().clone();
-    // The manager removes the upmap items that point to a drained OSD.
+    // No upmap holds a PG on a drained OSD, because that OSD is out.
+    without.pg_upmap.clear();
     without.pg_upmap_items.clear();
     let crush = Arc::make_mut(&mut without.crush);
     for excluded in map.osds.keys().filter(|other| osds.contains(other) || !map.is_up(**other)) {
@@ -166,4 +167,26 @@ pub(crate) async fn check_capacity(cluster: &Cluster, osds: &[OsdId], subject: &
     let capacity: u64 = rows.iter().filter(remains).map(|row| row.kb).sum();
     let permille = map.full_ratios.backfillfull_permille.into();
     Ok(retirement::check_capacity(used, capacity, permille, subject).map_err(Error::full)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use map::Change;
+    use tests_maps::{MapBuilder, replicated_pool};
+    use types::PgId;
+
+    use super::*;
+
+    #[test]
+    fn a_pg_that_is_pinned_to_an_osd_does_not_prevent_its_drain() {
+        let mut builder = MapBuilder::new(&["a"]).unwrap();
+        (0..4).for_each(|osd| builder.add_osd(osd, &format!("host{osd}"), 1).unwrap());
+        let pool = replicated_pool(types::PoolId(1), "pool", 8);
+        let pg = PgId { pool: pool.id, seed: 0 };
+        builder.add_pool(pool);
+        builder.add(Change::PgUpmap(pg, Some([0, 1, 3].map(OsdId).into())));
+        let map = builder.build().unwrap();
+        check_placement_without(&map, &[OsdId(3)], "osd.3", "add a host").unwrap();
+        assert!(check_placement_without(&map, &[OsdId(2), OsdId(3)], "two OSDs", "add a host").is_err());
+    }
 }
