@@ -78,6 +78,10 @@ pub fn help(words: &[String]) -> Result<()> {
 }
 
 fn help_text(words: &[String]) -> Result<String> {
+    // No single command sets up HTTPS, so its help is the manual's guide.
+    if words == ["https"] {
+        return Ok(include_str!("../../docs/operating/https.md").to_owned());
+    }
     let words = if words == ["all"] { &[] } else { words };
     let mut command = find(words)?;
     if !words.is_empty() {

@@ -103,7 +103,7 @@ pub(super) fn overview(about: &str) -> String {
     };
     format!(
         "{about}\n\nUsage: ika [OPTIONS] <COMMAND>\n\n{}Examples:\n  {}\n\n\
-         `ika help COMMAND` describes a command.\n\
+         `ika help COMMAND` describes a command, and `ika help https` explains HTTPS.\n\
          `ika help all` lists all commands, the global options and the exit codes.\n",
         OVERVIEW.iter().map(paragraph).collect::<String>(),
         FIRST_STEPS.join("\n  ")

@@ -180,6 +180,7 @@ fn the_short_help_fits_a_screen_and_each_of_its_commands_has_a_valid_example() {
     let help = everyday::overview(ABOUT);
     assert!(help.lines().count() <= 45 && help.lines().all(|line| line.len() <= 80), "{help}");
     assert_eq!(help_text(&["all".to_owned()]).unwrap(), help_text(&[]).unwrap());
+    assert!(help.contains("`ika help https`") && help_text(&["https".to_owned()]).unwrap().contains("--tls-cert"));
     for (name, _) in everyday::OVERVIEW.iter().flat_map(|(_, commands)| *commands) {
         let help = help_text(&[(*name).to_owned()]).unwrap();
         assert!(help.contains(&format!("Examples:\n  ika {name} ")), "{help}");
