@@ -3,7 +3,7 @@ import { logout } from "./connection.js";
 import { Curves } from "./curves.jsx";
 import { CurrentDeployment } from "./deployment.ts";
 import { GatewayRow, useGateways } from "./gateways.tsx";
-import { bytes, bytesParts, bytesRate, count, countParts, percent } from "./format.js";
+import { bytes, bytesParts, bytesRate, count, countParts, percent, plural } from "./format.js";
 import { Card, Figure, Meter, Squid } from "./parts.jsx";
 import { Groups } from "./groups.jsx";
 import { Health } from "./health.tsx";
@@ -62,7 +62,7 @@ function Cluster({ snapshot, history, isStale }) {
           ]} />
         </div>
       </Card>
-      <Card id="recovery" title="Recovery" note={snapshot.unfound > 0 ? `${count(snapshot.unfound)} objects unfound` : "last five minutes"} wide>
+      <Card id="recovery" title="Recovery" note={snapshot.unfound > 0 ? `${plural(snapshot.unfound, "object")} unfound` : "last five minutes"} wide>
         <div class="pair">
           <Curves label="Recovery throughput" history={history} format={bytesRate} binary series={[
             { label: "recovery", field: "recovered_bytes", colour: "--recover" },

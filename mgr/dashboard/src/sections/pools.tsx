@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { type Reply, type Values, path, post, remove, useQuery } from "../api";
 import { Action } from "../change";
-import { bytes, count } from "../format.js";
+import { bytes, plural } from "../format.js";
 import { Card } from "../parts.jsx";
 import type { Pool, SectionProps } from "../snapshot";
 import { Table, bytesColumn, countColumn } from "../table";
@@ -58,7 +58,7 @@ function deletionEffect({ objects, used, applications }: Pool): string {
   const content = applications.map((name) => services[name] ?? `the application ${name}`).join(" and ");
   return [
     content && `This pool is tagged for ${content}. The monitors refuse to delete it while S3, a file system or an open image uses it.`,
-    `${count(objects)} objects will be destroyed, with their snapshots and omap data.${used > 0 ? ` They use ${bytes(used)} of raw space.` : ""} This cannot be undone.`,
+    `${plural(objects, "object")} will be destroyed, with their snapshots and omap data.${used > 0 ? ` They use ${bytes(used)} of raw space.` : ""} This cannot be undone.`,
   ].filter(Boolean).join("\n");
 }
 

@@ -2,7 +2,7 @@
 import type { JSX, TargetedSubmitEvent } from "preact";
 import { getAll, path, post, remove, useQuery } from "../api";
 import { Action } from "../change";
-import { bytes, count } from "../format.js";
+import { bytes, count, plural } from "../format.js";
 import { Card } from "../parts.jsx";
 import type { BucketUsage, PageProps } from "../snapshot";
 import { type Column, Loaded, Table, bytesColumn, countColumn, dateColumn } from "../table";
@@ -51,7 +51,7 @@ function BucketTable({ mayBrowse, usage }: { mayBrowse: boolean; usage: Column<U
             label="Remove"
             title={`Remove bucket ${name}`}
             danger
-            effect={() => (objects ? `The bucket has ${count(objects)} objects, so it will not be removed.` : "If the bucket is empty, its name becomes free.")}
+            effect={() => (objects ? `The bucket has ${plural(objects, "object")}, so it will not be removed.` : "If the bucket is empty, its name becomes free.")}
             apply={() => remove(path`/s3/buckets/${name}`)}
           />
         ), "number"],
