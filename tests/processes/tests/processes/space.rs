@@ -91,7 +91,6 @@ async fn a_failing_device_is_reported_across_restarts_until_its_count_is_cleared
     wait_for_json(&cluster, &["health"], is_warned).await?;
     // The reports do not depend on a manager.
     cluster.kill("mgr.x").await?;
-    run(&cluster, "mgr fail")?;
     wait_for_json(&cluster, &["health"], |health| is_warned(health) && health["checks"].get("MGR_DOWN").is_some())
         .await?;
     run(&cluster, "daemon osd.0 clear_shards_repaired")?;
