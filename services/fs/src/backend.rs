@@ -33,6 +33,11 @@ pub trait Backend: Send + Sync + 'static {
     fn id_in_map(&self, volume: u64) -> u64 {
         volume
     }
+    /// A text that differs between clusters, file systems and subvolumes, and is the same in every mount. The volume
+    /// must have been attached.
+    fn identity(&self, _volume: u64) -> String {
+        String::new()
+    }
     /// The setting `nowsync` of a volume.
     fn defers_metadata(&self, _volume: u64) -> Result<bool> {
         Ok(false)

@@ -147,6 +147,11 @@ impl Backend for ClusterBackend {
         self.used().get(&volume).map_or(volume, |(id, _)| id.0)
     }
 
+    fn identity(&self, volume: u64) -> String {
+        let cluster = self.parent().cluster.map().map().cluster;
+        format!("{cluster} {} {}", self.root.0, self.used().get(&volume).map_or("", |(_, path)| path.as_str()))
+    }
+
     fn defers_metadata(&self, volume: u64) -> Result<bool> {
         let map = self.parent().cluster.map();
         let entry = FsMap::of(map.map())?.volumes.remove(&VolumeId(volume));

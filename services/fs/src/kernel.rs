@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::{FutureExt, future::BoxFuture};
 pub use mds_state::Inode;
 use mds_state::{Credentials, Errno, FileKind, protocol::IO_BYTES_MAX};
+use sha2::{Digest, Sha256};
 use types::Time;
 
 use crate::{
@@ -257,14 +258,41 @@ impl FileSystem {
         let arrived = self.now(parent);
         loop {
             let attr = self.lookup(parent, name, caller).await?;
-            let Some(volume) = self.leasing(attr.id) else { return Ok((attr, SentSize::default())) };
-            volume.await_pages(attr.id.number()).await;
-            let kept = self.keep_size(attr, arrived).await?;
-            match volume.pin(attr.id.number(), attr.kind).await {
-                Err(Errno::ESTALE) => {}
-                pinned => return pinned.map(|()| kept),
+            if let Some(kept) = self.count_reference(attr, arrived).await? {
+                return Ok(kept);
             }
         }
+    }
+
+    /// Acts as [`Self::lookup_and_keep_size`] for an inode that a file handle names. Fails with `ESTALE` if it has no
+    /// name left. Does not check that the inode is below the mount's root.
+    pub async fn find_and_keep_size(&self, id: InodeId) -> Result<(Attr, SentSize)> {
+        let arrived = self.now(id);
+        let attr = self.getattr(id).await?;
+        if attr.nlink == 0 {
+            return Err(Errno::ESTALE);
+        }
+        self.count_reference(attr, arrived).await?.ok_or(Errno::ESTALE)
+    }
+
+    /// Returns `None` if the inode has been purged since its attributes were read.
+    async fn count_reference(&self, attr: Attr, arrived: Time) -> Result<Option<(Attr, SentSize)>> {
+        let Some(volume) = self.leasing(attr.id) else { return Ok(Some((attr, SentSize::default()))) };
+        volume.await_pages(attr.id.number()).await;
+        let kept = self.keep_size(attr, arrived).await?;
+        match volume.pin(attr.id.number(), attr.kind).await {
+            Err(Errno::ESTALE) => Ok(None),
+            pinned => pinned.map(|()| Some(kept)),
+        }
+    }
+
+    /// The generation in the file handle of an inode whose attributes this mount has read: a hash of the cluster id,
+    /// the volume, the mount's root and the inode. Only mounts of the same directory agree on it, and a party that lacks
+    /// the cluster id cannot compute it. Programs store handles, so the hash must stay the same in later releases.
+    pub fn generation(&self, id: InodeId) -> u32 {
+        let (backend, root) = (&self.mount.backend, self.root());
+        let volume = if id.prefix() == 0 { backend.root_volume() } else { id.prefix() };
+        hash_generation(&backend.identity(volume), root, id)
     }
 
     /// Acts as [`Self::getattr_for_kernel`]. If a file is open for reading, it also keeps the lease for the reply. The
@@ -376,7 +404,19 @@ impl FileSystem {
     }
 }
 
+fn hash_generation(volume: &str, root: InodeId, id: InodeId) -> u32 {
+    let numbers = [root.ino, root.snapshot, id.ino, id.snapshot].map(u64::to_le_bytes);
+    let digest = Sha256::new().chain_update(volume).chain_update(numbers.as_flattened()).finalize();
+    u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]])
+}
+
 /// The content of a snapshot never changes, but the snapshot can be removed.
 fn validity_without_lease(id: InodeId) -> Duration {
     if matches!(id.snapshot, InodeId::LIVE | InodeId::SNAPSHOT_DIRECTORY) { Duration::ZERO } else { VALIDITY }
+}
+
+#[cfg(test)]
+#[test]
+fn stored_file_handles_keep_their_generation() {
+    assert_eq!(hash_generation("volume", InodeId::live(1), InodeId { ino: 20, snapshot: 3 }), 0x9268_b220);
 }

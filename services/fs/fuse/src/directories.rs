@@ -1,7 +1,7 @@
 //! Open directories. Each keeps the page of entries that it read last, because the kernel takes a few at a time.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
@@ -13,6 +13,8 @@ pub(crate) type Page = (Arc<[DirEntry]>, usize);
 #[derive(Debug, Default)]
 struct Table {
     next: u64,
+    /// The handles with which the kernel searches for the name of an inode.
+    searches: HashSet<u64>,
     pages: HashMap<u64, Arc<[DirEntry]>>,
 }
 
@@ -29,14 +31,21 @@ impl Directories {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn open(&self) -> u64 {
-        let mut table = self.table();
+    pub fn open(&self, is_search: bool) -> u64 {
+        let table = &mut *self.table();
         table.next += 1;
+        table.searches.extend(is_search.then_some(table.next));
         table.next
     }
 
     pub fn close(&self, handle: u64) {
-        self.table().pages.remove(&handle);
+        let mut table = self.table();
+        table.searches.remove(&handle);
+        table.pages.remove(&handle);
+    }
+
+    pub fn is_search(&self, handle: u64) -> bool {
+        self.table().searches.contains(&handle)
     }
 
     /// The entries from `position` on. Position 0 always reads the directory again, as `rewinddir` requires.

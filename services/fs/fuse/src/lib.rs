@@ -9,6 +9,7 @@
 mod callers;
 mod device;
 mod directories;
+mod exports;
 mod files;
 mod flags;
 mod handles;

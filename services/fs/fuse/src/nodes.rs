@@ -78,6 +78,15 @@ impl Nodes {
         }
     }
 
+    /// The node of the parent of the directory `node`, given the parent that the library names.
+    pub fn parent(&self, node: u64, parent: InodeId) -> Result<u64> {
+        let entrance = self.view_of(node).map_or(0, |view| view.entrance);
+        if self.inode(node)?.ino == entrance {
+            return self.node(InodeId { ino: entrance, snapshot: InodeId::SNAPSHOT_DIRECTORY }, 0);
+        }
+        self.node(parent, if parent.snapshot == InodeId::SNAPSHOT_DIRECTORY { 0 } else { entrance })
+    }
+
     fn node(&self, id: InodeId, entrance: u64) -> Result<u64> {
         if id == self.root || id.snapshot == InodeId::LIVE {
             return Ok(self.live(id));

@@ -9,6 +9,7 @@ use filesystem::{Errno, Lock, LockKind, Result, SetAttr, SetTime, Timestamp, ker
 pub mod feature {
     pub const ASYNC_READ: u64 = 1;
     pub const POSIX_LOCKS: u64 = 1 << 1;
+    pub const EXPORT_SUPPORT: u64 = 1 << 4;
     pub const BIG_WRITES: u64 = 1 << 5;
     pub const DONT_MASK: u64 = 1 << 6;
     pub const FLOCK_LOCKS: u64 = 1 << 10;
@@ -144,7 +145,9 @@ pub enum Call {
         capacity: u32,
     },
     RemoveXattr(Bytes),
-    OpenDirectory,
+    OpenDirectory {
+        flags: i32,
+    },
     ReadDirectory {
         handle: u64,
         position: u64,
@@ -376,7 +379,7 @@ fn parse_call(opcode: u32, body: &mut Fields, features: u64) -> Result<Call> {
         23 => Call::ListXattrs { capacity: body.u32()? },
         24 => Call::RemoveXattr(body.name()?),
         25 => body.on_file(|body| Ok(FileCall::Flush { owner: body.skip(8)?.u64()? }))?,
-        27 => Call::OpenDirectory,
+        27 => Call::OpenDirectory { flags: body.i32()? },
         29 => Call::ReleaseDirectory(body.u64()?),
         30 => Call::SyncDirectory,
         31 => body.on_file(|body| body.lock().map(FileCall::GetLock))?,

@@ -91,13 +91,14 @@ impl Body {
             .u32s(&[attr.kind.mode_bits() | attr.mode, attr.nlink, attr.uid, attr.gid, device, BLOCK_BYTES, 0])
     }
 
-    /// `fuse_entry_out`. The generation is zero, because inode numbers are never reused.
-    pub fn entry(self, inode: Option<&Described>, name_validity: Duration) -> Self {
-        let (node, validity) = inode.map_or((0, Duration::ZERO), |inode| (inode.node, inode.validity));
-        let body = self.u64s(&[node, 0, name_validity.as_secs(), validity.as_secs()]);
+    /// `fuse_entry_out`. An inode comes with its generation.
+    pub fn entry(self, inode: Option<&(Described, u32)>, name_validity: Duration) -> Self {
+        let (node, generation, validity) =
+            inode.map_or((0, 0, Duration::ZERO), |(inode, generation)| (inode.node, *generation, inode.validity));
+        let body = self.u64s(&[node, generation.into(), name_validity.as_secs(), validity.as_secs()]);
         let body = body.u32s(&[name_validity.subsec_nanos(), validity.subsec_nanos()]);
         match inode {
-            Some(inode) => body.attr(inode),
+            Some((inode, _)) => body.attr(inode),
             None => body.bytes(&[0; ATTR_BYTES]),
         }
     }

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     directories::Directories,
+    exports,
     files::set_id_bits,
     flags,
     handles::Handles,
@@ -86,6 +87,13 @@ impl Requests {
         let created =
             |name: &[u8], attr: Attr| self.created((node, id), Some(name), attr, header.thread).map(Bytes::from);
         match call {
+            Call::Lookup(name) if name == "." || name == ".." => {
+                let node = Box::pin(exports::resolve(fs, &self.nodes, node, name == "..")).await?;
+                let (attr, kept) = Box::pin(fs.find_and_keep_size(self.nodes.inode(node)?)).await?;
+                self.note_wakeup(&attr, header.thread);
+                let inode = self.describe_entry(node, attr, FileSystem::cache_attributes)?;
+                Ok(Body::default().entry(Some(&inode), Duration::ZERO).with_size(kept).into())
+            }
             Call::Lookup(name) => {
                 let (found, kept) = match fs.lookup_and_keep_size(id, &name, caller).await {
                     Err(Errno::ENOENT) => None,
@@ -172,7 +180,9 @@ impl Requests {
                 replies::sized(capacity, names.into_iter().flat_map(|name| name.into_iter().chain([0])).collect())
             }
             Call::RemoveXattr(name) => fs.remove_xattr(id, &name, caller).await.map(empty),
-            Call::OpenDirectory => Ok(Body::default().opened(self.directories.open(), 0).into()),
+            Call::OpenDirectory { flags } => {
+                Ok(Body::default().opened(self.directories.open(exports::is_name_search(flags)), 0).into())
+            }
             Call::ReadDirectory { handle, position, capacity } => {
                 self.list((node, id), (handle, position), capacity, header.thread).await
             }
@@ -217,13 +227,17 @@ impl Requests {
         Ok(Described { node, number: self.nodes.number(attr.id)?, attr, validity, sent })
     }
 
+    fn describe_entry(&self, node: u64, attr: Attr, cache: Cache) -> Result<(Described, u32)> {
+        Ok((self.describe(node, attr, Some(cache))?, exports::generation(&self.fs, attr.id)))
+    }
+
     fn created(&self, (node, id): (u64, InodeId), name: Option<&[u8]>, attr: Attr, thread: u32) -> Result<Body> {
         self.note_wakeup(&attr, thread);
         let body = self.start_names(id, thread);
         let child = self.nodes.child(node, attr.id, attr.kind)?;
         self.fs.remember(attr.id, attr.kind);
         name.into_iter().for_each(|name| self.note_name(id, name, Some(attr)));
-        let inode = self.describe(child, attr, Some(FileSystem::cache_changed_attributes))?;
+        let inode = self.describe_entry(child, attr, FileSystem::cache_changed_attributes)?;
         let validity = name.map_or(Duration::ZERO, |name| self.cache_name(id, name, Some(attr)));
         Ok(body.entry(Some(&inode), validity))
     }
@@ -242,7 +256,7 @@ impl Requests {
     /// Adds the result of a lookup, whose reference the library has counted.
     fn found(&self, body: Body, (node, id): (u64, InodeId), name: &[u8], attr: Option<Attr>) -> Result<Body> {
         let describe = |attr: Attr| {
-            self.describe(self.nodes.child(node, attr.id, attr.kind)?, attr, Some(FileSystem::cache_attributes))
+            self.describe_entry(self.nodes.child(node, attr.id, attr.kind)?, attr, FileSystem::cache_attributes)
         };
         let inode = attr.map(describe).transpose()?;
         self.note_name(id, name, attr);
@@ -258,7 +272,8 @@ impl Requests {
     ) -> Result<Bytes> {
         let (entries, first) = self.directories.read(&self.fs, handle, id, position).await?;
         let mut body = self.start_names(id, thread);
-        for entry in &entries[first..] {
+        let hidden = (position == 0 && self.directories.is_search(handle)).then(|| exports::hidden_entry(id)).flatten();
+        for entry in hidden.iter().chain(&entries[first..]) {
             if !body.has_room(entry, capacity) {
                 break;
             }

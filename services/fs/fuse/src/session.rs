@@ -49,6 +49,7 @@ const REQUIRED: u64 = feature::POSIX_ACL
     | feature::BIG_WRITES
     | feature::READDIRPLUS;
 const WANTED: u64 = feature::PARALLEL_DIROPS
+    | feature::EXPORT_SUPPORT
     | feature::ASYNC_DIO
     | feature::MAX_PAGES
     | feature::CACHE_SYMLINKS

@@ -29,6 +29,19 @@ async fn one_mount_follows_posix() -> Result<()> {
 }
 
 #[tokio::test]
+async fn file_handles_outlast_their_mount_and_stay_inside_it() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let cluster = start_unreplicated().await?;
+    let (site, _mds) = Site::new(&cluster)?;
+    let mut command = python("fs_handles.py");
+    command.env("IKA", cluster.program()).env("IKA_CONFIG", cluster.path().join("ika.toml"));
+    run(command.current_dir(cluster.scratch()))?;
+    site.finish()
+}
+
+#[tokio::test]
 async fn two_mounts_behave_like_two_processes() -> Result<()> {
     check_posix(&["TwoMounts"], "wsync").await
 }
