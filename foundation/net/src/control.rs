@@ -7,6 +7,7 @@
 
 mod client;
 mod codec;
+mod gathering;
 mod incoming;
 mod replay;
 mod sealed;

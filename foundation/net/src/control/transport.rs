@@ -12,7 +12,11 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use types::{Error, Result};
 
-/// The silence before a TCP keepalive, and between two of them.
+use super::gathering::Connector;
+
+/// The silence before a TCP keepalive. It leaves time for two of them, and a connection with frequent pings sends none.
+const IDLE_SECONDS: u32 = 3;
+/// The time between two unanswered TCP keepalives.
 const PROBE_SECONDS: u32 = 1;
 /// The kernel closes a connection whose data or keepalives stay unacknowledged for this long.
 const DEAD_AFTER_SECONDS: u32 = 5;
@@ -55,15 +59,15 @@ pub(super) fn open_channel(address: SocketAddr, pings: Pings) -> Result<Channel>
     let mut connector = HttpConnector::new();
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
     connector.set_nodelay(true);
-    connector.set_keepalive(Some(Duration::from_secs(PROBE_SECONDS.into())));
+    connector.set_keepalive(Some(Duration::from_secs(IDLE_SECONDS.into())));
     connector.set_keepalive_interval(Some(Duration::from_secs(PROBE_SECONDS.into())));
     connector.set_tcp_user_timeout(Some(Duration::from_secs(DEAD_AFTER_SECONDS.into())));
-    Ok(endpoint.connect_with_connector_lazy(connector))
+    Ok(endpoint.connect_with_connector_lazy(Connector(connector)))
 }
 
 /// Gives an accepted connection the TCP keepalives of its client's end.
 pub(super) fn enable_keepalives(stream: &TcpStream) -> nix::Result<()> {
-    setsockopt(stream, sockopt::TcpKeepIdle, &PROBE_SECONDS)?;
+    setsockopt(stream, sockopt::TcpKeepIdle, &IDLE_SECONDS)?;
     setsockopt(stream, sockopt::TcpKeepInterval, &PROBE_SECONDS)?;
     setsockopt(stream, sockopt::KeepAlive, &true)?;
     setsockopt(stream, sockopt::TcpUserTimeout, &(DEAD_AFTER_SECONDS * 1000))

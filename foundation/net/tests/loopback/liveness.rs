@@ -93,10 +93,30 @@ fn the_kernel_watches_both_ends_of_a_connection() {
             // SAFETY: only this thread's runtime can close the socket, and it does not run during the loop.
             let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
             assert_eq!(getsockopt(&socket, sockopt::KeepAlive), Ok(true));
-            assert_eq!(getsockopt(&socket, sockopt::TcpKeepIdle), Ok(1));
+            assert_eq!(getsockopt(&socket, sockopt::TcpKeepIdle), Ok(3));
             assert_eq!(getsockopt(&socket, sockopt::TcpKeepInterval), Ok(1));
             assert_eq!(getsockopt(&socket, sockopt::TcpUserTimeout), Ok(5000));
         }
+    });
+}
+
+#[test]
+fn a_small_call_leaves_in_one_piece() {
+    const HEADERS_FRAME: u8 = 1;
+    run(async {
+        let running = start(anywhere(), identity("mon.a"));
+        let (sender, bare_headers) = watch::channel(0);
+        let count = move |_: bool, piece: &mut [u8]| {
+            let is_bare = matches!(*piece, [0, 0, length, HEADERS_FRAME, ..] if piece.len() == 9 + usize::from(length));
+            sender.send_modify(|count| *count += usize::from(is_bare));
+        };
+        let client = client(&[relay(running.server.local_address(), count).await]);
+        client.call(echo(Bytes::new()), DEADLINE).await.expect("a reply");
+        let before = *bare_headers.borrow();
+        for _ in 0..20 {
+            client.call(echo(Bytes::new()), DEADLINE).await.expect("a reply");
+        }
+        assert_eq!(*bare_headers.borrow(), before);
     });
 }
 
