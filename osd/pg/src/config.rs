@@ -39,6 +39,8 @@ pub struct PgConfig {
     pub lease: Duration,
     /// How often grants are renewed: several times per lease, so that one lost message costs nothing.
     pub lease_renewal: Duration,
+    /// For how long after a client's operation the grants are renewed (decision 0822).
+    pub lease_kept_for: Duration,
     /// What a restarted member says is left of a grant that it may have forgotten: a whole lease with its margin.
     pub prior_lease: Duration,
     /// When an unanswered message of peering or recovery is sent again, beyond what a broken connection triggers.
@@ -171,6 +173,7 @@ impl PgConfig {
             checks: Checks::Never,
             lease,
             lease_renewal: Duration::from_secs(1),
+            lease_kept_for: Duration::from_secs(300),
             prior_lease: with_margin(lease),
             retry: Duration::from_secs(1),
             replicate_retry: Duration::from_secs(10),

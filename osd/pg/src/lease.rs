@@ -29,17 +29,29 @@ pub struct Leases {
     granted_until: Time,
     /// As primary: when the next requests are due; `None` while nothing is served.
     renew_at: Option<Time>,
+    /// As primary: the grants are renewed until all of them reach this far.
+    wanted_until: Time,
+    /// As primary: the version that the last requests have reported as committed.
+    announced: LogVersion,
+    /// As primary: whether the last renewal was left out.
+    is_expiring: bool,
 }
 
 impl Leases {
     /// Of a member whose earlier grants end then.
     pub fn new(granted_until: Time) -> Self {
-        Self { granted_until, renew_at: None }
+        Self {
+            granted_until,
+            renew_at: None,
+            wanted_until: Time::ZERO,
+            announced: LogVersion::ZERO,
+            is_expiring: false,
+        }
     }
 
     /// What was granted outlives the interval; what was received does not.
     pub fn end_interval(&mut self) {
-        self.renew_at = None;
+        (self.renew_at, self.is_expiring) = (None, false);
     }
 
     pub fn granted_until(&self) -> Time {
@@ -55,10 +67,40 @@ impl Leases {
         self.granted_until = self.granted_until.max(source.granted_until);
     }
 
-    /// The primary requests a lease from every other acting OSD.
-    pub fn request_all(&mut self, view: &View, committed_to: LogVersion, out: &mut Outbox) {
-        self.renew_at = Some(out.now.next_beat(view.config.lease_renewal));
-        view.others_acting().for_each(|peer| Self::request(view, peer, committed_to, out));
+    /// The primary notes a client's operation. If it has stopped renewing, it does not wait for the next renewal.
+    pub fn note_use(&mut self, view: &View, out: &mut Outbox) {
+        self.wanted_until = self.wanted_until.max(out.now + view.config.lease_kept_for);
+        if self.is_expiring {
+            self.request_all(view, out);
+        }
+    }
+
+    /// The primary's renewal. `held_until` is the end of its lease, and `is_needed` asks for a new one in any case.
+    ///
+    /// The requests also carry the commit floor, so they are repeated until every member has granted one with its
+    /// current value.
+    pub fn renew(
+        &mut self,
+        view: &View,
+        committed_to: LogVersion,
+        held_until: Time,
+        is_needed: bool,
+        out: &mut Outbox,
+    ) {
+        let is_first = self.renew_at.replace(out.now.next_beat(view.config.lease_renewal)).is_none();
+        let has_news = std::mem::replace(&mut self.announced, committed_to) != committed_to;
+        if is_first || has_news || is_needed {
+            self.wanted_until = self.wanted_until.max(out.now + view.config.lease);
+        }
+        self.is_expiring = held_until >= self.wanted_until;
+        if !self.is_expiring {
+            self.request_all(view, out);
+        }
+    }
+
+    fn request_all(&mut self, view: &View, out: &mut Outbox) {
+        self.is_expiring = false;
+        view.others_acting().for_each(|peer| Self::request(view, peer, self.announced, out));
     }
 
     pub fn request(view: &View, peer: PeerId, committed_to: LogVersion, out: &mut Outbox) {

@@ -76,6 +76,11 @@ pub struct Watches {
 }
 
 impl Watches {
+    /// Whether no watch and no notify exists.
+    pub fn is_empty(&self) -> bool {
+        self.objects.is_empty() && self.notifies.is_empty() && self.finished.is_empty()
+    }
+
     /// Extends the watches that are due through no fault of their clients.
     pub(crate) fn extend_excused(&mut self, view: &View, writes: &Writes, now: Time) {
         let due: Vec<_> = self.expiries.iter().take_while(|(at, ..)| *at <= now).cloned().collect();

@@ -227,6 +227,11 @@ impl Writes {
         !self.waiting.is_empty()
     }
 
+    /// Whether an operation has no reply yet.
+    pub fn has_open(&self) -> bool {
+        self.has_waiting() || !self.objects.is_empty() || !self.reads.is_empty() || !self.lists.is_empty()
+    }
+
     pub fn counters(&self) -> IoCounters {
         self.counters
     }

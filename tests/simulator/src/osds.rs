@@ -428,6 +428,7 @@ impl Osds {
             scan_page_objects: scenario.scan_page_objects,
             recovery_chunk_bytes: scenario.recovery_chunk_bytes,
             direct_read_bytes_min: scenario.direct_read_bytes_min.unwrap_or(1),
+            lease_kept_for: scenario.lease_kept_for,
             scrub: scrub_of(scenario.profile),
             ..PgConfig::new(osd)
         };

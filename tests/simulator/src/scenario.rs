@@ -81,6 +81,8 @@ pub struct Scenario {
     pub converge_within: Duration,
     /// Entries that a log keeps: few, so that short runs need recovery by log and by scan.
     pub log_entries_max: usize,
+    /// With zero, leases expire in the pauses of a run.
+    pub lease_kept_for: Duration,
     /// Bytes above which a log is trimmed.
     pub log_bytes_max: usize,
     /// The increments that the monitors keep, at least and at most.
@@ -156,6 +158,7 @@ impl Scenario {
             converge_within: Duration::from_secs(400),
             log_entries_max: usize::try_from(pick(&mut random, &[6, 12, 40, 3000])).expect("a small number"),
             log_bytes_max: types::limits::PG_LOG_BYTES_MAX,
+            lease_kept_for: if seed.0 % 3 == 2 { Duration::ZERO } else { Duration::from_secs(300) },
             maps_kept: MAPS_KEPT,
             pacing: PacingLimits::default(),
             requests_remembered_max: 3000,

@@ -118,6 +118,7 @@ impl Pg {
             return self.direct_server().begin(session, op);
         }
         let Some(open) = self.write_handler().accept(session, op) else { return };
+        self.leases.note_use(&self.view, &mut self.out);
         let unanswered = if open.op.target == OpTarget::Pg { self.answer_order(open) } else { Some(open) };
         if let Some(open) = unanswered {
             self.write_handler().enqueue(open);
@@ -555,7 +556,8 @@ impl Pg {
     fn request_leases(&mut self) {
         let committed_to = self.writes.committed_to();
         self.backend.raise_commit_floor(&self.view, &mut self.meta, committed_to);
-        self.leases.request_all(&self.view, committed_to, &mut self.out);
+        let (held_until, is_needed) = (self.leased_until(), self.writes.has_open() || !self.watches.is_empty());
+        self.leases.renew(&self.view, committed_to, held_until, is_needed, &mut self.out);
     }
 
     fn request_lease(&mut self, peer: PeerId) {

@@ -179,8 +179,11 @@ fn intact_blocks_stay_readable_when_the_rebuilt_osd_becomes_primary() {
         let epoch = script.map().epoch();
         script.pass(Duration::from_secs(15));
         assert_eq!(script.map().epoch(), epoch, "the map has settled");
-        script.run(VICTIM, SubOp::Remove).unwrap();
+        // The removal may change the primary back before its reply. A client then repeats the request.
+        script.send(VICTIM, vec![SubOp::Remove]);
         script.pass(Duration::from_secs(5));
+        script.sequence -= 1;
+        script.run(VICTIM, SubOp::Remove).unwrap();
         script.send_to_pg(SubOp::ScrubPg(ScrubOrder::DeepScrub));
         script.wait_until_healed();
         assert!(script.map().primary_temp.is_empty());

@@ -8,6 +8,7 @@ mod directed;
 mod fencing;
 mod forgotten;
 mod gray;
+mod leases;
 mod map_gap;
 mod monitor;
 mod older_monitor;
