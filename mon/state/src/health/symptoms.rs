@@ -20,8 +20,12 @@ use crate::planning::{
 /// whose links are all near this number has no quiet ones to compare with.
 const SLOW_PINGS_MIN: u32 = 8;
 
-/// A link with fewer slow heartbeats is quiet.
-const QUIET_PINGS: u32 = 3;
+/// A link with fewer slow heartbeats is quiet. When a loss begins on all links, those that carry data reach
+/// [`SLOW_PINGS_MIN`] while the idle ones have only two or three.
+const QUIET_PINGS: u32 = 2;
+
+/// From this many excused heartbeats on, `ika why osd` mentions the scheduling delays.
+const EXCUSED_PINGS_MIN: u32 = 3;
 
 /// A host is named if its links with most other hosts have this many slow heartbeats together, and per pair of hosts
 /// [`HOST_SLOWER_BY`] times as many as the other links.
@@ -246,7 +250,7 @@ pub(crate) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
         findings.push(Finding { says, evidence, next });
     }
     let excused = excused_pings(view, osd);
-    if excused >= QUIET_PINGS {
+    if excused >= EXCUSED_PINGS_MIN {
         findings.push(Finding {
             says: format!(
                 "the OSD is often delayed, as by busy CPUs; this excuses {excused} slow heartbeats a minute on each link"

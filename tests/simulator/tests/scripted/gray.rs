@@ -209,15 +209,19 @@ fn a_lossy_link_is_named_within_a_minute_and_changes_nothing_in_the_map() {
 
 #[test]
 fn loss_on_all_links_names_no_host() {
-    let mut script = Script::replicated(3);
-    let before = script.map();
-    before.osds.keys().for_each(|osd| script.lose_packets(*osd, 2 * FAULT_LASTS));
-    for _ in 0..12 {
-        load(&mut script, &write(), Duration::from_secs(10));
-        let health = script.output("health detail");
-        assert!(!health.contains("OSD_SLOW"), "{health}");
+    // The first half minute is the hardest, and each delay gives it other losses.
+    for (delay, steps) in [(0, 12), (1, 4), (2, 4), (3, 4), (4, 4), (5, 4)] {
+        let mut script = Script::replicated(3);
+        script.pass(Duration::from_secs(delay));
+        let before = script.map();
+        before.osds.keys().for_each(|osd| script.lose_packets(*osd, 2 * FAULT_LASTS));
+        for _ in 0..steps {
+            load(&mut script, &write(), Duration::from_secs(10));
+            let health = script.output("health detail");
+            assert!(!health.contains("OSD_SLOW"), "after a delay of {delay} s: {health}");
+        }
+        assert_eq!(script.map().epoch(), before.epoch());
     }
-    assert_eq!(script.map().epoch(), before.epoch());
 }
 
 /// Half of the OSDs are idle, and so never stall.
