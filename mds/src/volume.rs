@@ -246,6 +246,17 @@ impl Task {
         let batches = stored.batches.len();
         let (storage, mut server) = (Arc::new(storage), Server::open(config, stored, now(&self.clock))?);
         server.skip_inode_numbers_by(random_number()?);
+        let tokens = random_number()?;
+        let follow_gate = |server: &mut Server| {
+            let map = self.cluster.map();
+            if map.daemons_support(Release::SIXTH) {
+                server.allow_packed_holes();
+            }
+            if map.daemons_support(Release::SEVENTH) {
+                server.keep_history(tokens);
+            }
+        };
+        follow_gate(&mut server);
         if self.is_salvaged {
             server.note_salvaged();
         }
@@ -265,9 +276,7 @@ impl Task {
                     server.config.is_full = storage.is_full();
                     server.config.cache_bytes -= storage.memory_bytes().min(server.config.cache_bytes / 2);
                     storage.tick(&server.config);
-                    if self.cluster.map().daemons_support(Release::SIXTH) {
-                        server.allow_packed_holes();
-                    }
+                    follow_gate(&mut server);
                     // The check visits every session and grant, which is too much for each event.
                     server.assert_invariants();
                     self.publish(&server, &storage, is_draining);

@@ -26,6 +26,8 @@ pub const SNAPSHOTS_NAME: &str = "snapshots";
 pub const RESIDENT_PREFIX: &[u8] = b"m";
 /// The resident key of [`ReadOnly`]. Since release 4.
 pub const READ_ONLY_KEY: &[u8] = b"mo";
+/// The resident key of the latest timelines of the journal. Since release 7.
+pub(crate) const HISTORY_KEY: &[u8] = b"mh";
 pub(crate) const ENTRY_PREFIX: &[u8] = b"d";
 pub(crate) const INODE_PREFIX: &[u8] = b"i";
 pub(crate) const ORPHAN_PREFIX: &[u8] = b"o";

@@ -17,6 +17,8 @@ pub(crate) enum Ending {
     Flushed(Option<Written>),
     /// The writer has stopped without a report, so the data objects tell the size.
     Probe,
+    /// The volume has lost earlier writes of the writer. Data beyond its last report may follow a gap, and is removed.
+    Discard,
 }
 
 #[derive(Debug)]

@@ -27,6 +27,7 @@ mod exclusive;
 mod flags;
 pub mod format;
 mod grants;
+mod history;
 mod holes;
 mod inode;
 mod leases;

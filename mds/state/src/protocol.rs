@@ -110,10 +110,37 @@ impl Claim {
     pub const MORE_CHANGES: Self = Self { ino: 0, level: Level::None, grant: None };
     /// Says that the client decodes packed [`Holes`](crate::Holes). Since release 6.
     pub const PACKED_HOLES: Self = Self { ino: Ino::MAX, level: Level::None, grant: None };
+    /// Requests [`ServerMessage::Position`]. Since release 7.
+    pub const POSITIONS: Self = Self { ino: Ino::MAX - 1, level: Level::None, grant: None };
 
     /// Keeps an exclusive lease, unless the MDS has already applied the log entry with this number.
     pub fn exclusive(ino: Ino, entry: u64) -> Self {
         Self { ino, level: Level::None, grant: Some(entry) }
+    }
+}
+
+/// A durable batch of a volume's journal. Since release 7.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Position {
+    pub batch: u64,
+    /// Tells the batch from one that gets the same number after a return to an earlier state.
+    pub token: u64,
+}
+
+impl Position {
+    /// In place of inode numbers, for the claims that carry the batch and the token.
+    pub(crate) const INOS: [Ino; 2] = [Ino::MAX - 2, Ino::MAX - 3];
+
+    /// The claims with which a `Hello` names the newest position that the client has received.
+    pub fn to_claims(self) -> [Claim; 2] {
+        let claim = |ino, number| Claim { ino, level: Level::None, grant: Some(number) };
+        [claim(Self::INOS[0], self.batch), claim(Self::INOS[1], self.token)]
+    }
+
+    pub(crate) fn from_claims(claims: &[Claim]) -> Option<Self> {
+        let [batch, token] = Self::INOS.map(|ino| claims.iter().rfind(|claim| claim.ino == ino)?.grant);
+        Some(Self { batch: batch?, token: token? })
     }
 }
 
@@ -314,6 +341,10 @@ pub enum ServerMessage {
     Extensions,
     /// The MDS is short of memory: the client should keep only this many unused leases. Sent only after `Extensions`.
     Shrink(u64),
+    /// Precedes a reply on request, if the journal has advanced. Since release 7.
+    Position(Position),
+    /// The volume has lost the position that the `Hello` has named, and the session is over. Since release 7.
+    Reverted,
 }
 
 /// The result of a request, with the metadata that it read or changed.

@@ -9,8 +9,10 @@ use crate::{
     FileKind, Ino, Inode, Lock, OBJECT_BYTES, Timestamp,
     change_log::{ChangeLog, MARKER_KEY},
     format::{
-        self, Change, Entries, Entry, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, SnapshotIds, Volume,
+        self, Change, Entries, Entry, HISTORY_KEY, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot,
+        SnapshotIds, Volume,
     },
+    history::History,
     protocol::{CheckReport, Context},
 };
 
@@ -113,6 +115,10 @@ impl Salvage {
             let Some(value) = slot else { continue };
             match Key::decode(key).filter(|key| is_readable(key, value)) {
                 None if key == READ_ONLY_KEY && format::decode::<ReadOnly>(value).is_ok() => {}
+                // A new journal may repeat the numbers of the lost one.
+                None if key == HISTORY_KEY && format::decode::<History>(value).is_ok() => {
+                    slot.take_if(|_| self.is_journal_lost);
+                }
                 None => {
                     self.report.add_problem(format!("record `{}` is unreadable and is dropped", key.escape_ascii()));
                     *slot = None;

@@ -3,7 +3,7 @@
 //! The submodules hold the rest: `jobs` schedules work that may wait, `sessions` and `leases` keep clients coherent,
 //! `requests` dispatches to `names`, `attributes`, `locking`, `snapshots` and `check`, and `data` manages write grants,
 //! truncation and purging. `deferred` applies the changes that clients have made under exclusive leases. `control` has
-//! the read-only state and pauses.
+//! the read-only state and pauses, and `history` notices a return to an earlier state.
 
 mod attributes;
 mod check;
@@ -11,6 +11,7 @@ mod control;
 mod data;
 mod deferred;
 mod edit;
+mod history;
 mod inode_gap;
 mod jobs;
 mod leases;
@@ -34,6 +35,7 @@ use types::{Error, Result, Time};
 use self::{
     check::CheckedSnapshot,
     data::Orphans,
+    history::Timelines,
     inode_gap::InodeGap,
     jobs::{JobId, Jobs, Work},
     requests::Updates,
@@ -41,7 +43,7 @@ use self::{
 use crate::{
     Action, Config, Event, FileKind, Ino, Inode, Io, IoId, IoResult, Lock, Now, PlantedBug, ROOT, Stored,
     exclusive::Exclusive,
-    format::{self, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, Volume},
+    format::{self, HISTORY_KEY, Key, READ_ONLY_KEY, RESIDENT_PREFIX, ReadOnly, Snapshot, Volume},
     grants::{Ending, Grants},
     leases::Leases,
     sessions::{Locks, Phase, Sessions},
@@ -142,6 +144,7 @@ pub struct Server {
     /// A salvage has given an inode to each file with data, and no repair has finished since.
     is_salvaged: bool,
     inode_gap: InodeGap,
+    timelines: Timelines,
     ios: BTreeMap<IoId, Purpose>,
     next_io: IoId,
     /// Actions with the batch that must be durable before they leave.
@@ -205,6 +208,7 @@ impl Server {
             may_pack_holes: false,
             is_salvaged: false,
             inode_gap: InodeGap::new(!is_new),
+            timelines: Timelines::new(),
             ios: BTreeMap::new(),
             next_io: 0,
             held_back: VecDeque::new(),
@@ -231,6 +235,10 @@ impl Server {
     fn restore(&mut self, key: &[u8], value: &[u8]) -> Result<()> {
         if key == READ_ONLY_KEY {
             self.read_only = Some(format::decode(value)?);
+            return Ok(());
+        }
+        if key == HISTORY_KEY {
+            self.timelines.history = format::decode(value)?;
             return Ok(());
         }
         let key = Key::decode(key).ok_or_else(|| Error::damaged("invalid key"))?;
@@ -323,20 +331,23 @@ impl Server {
         self.retire_checkpoint();
         self.run_jobs();
         self.confirm_renewals();
+        self.begin_timeline();
         self.start_checkpoint();
         if let Some((sequence, batch)) = self.store.start_append() {
             self.appending_since = Some(now.time);
             self.start_now(Purpose::Append, Io::Append { sequence, batch });
         }
         self.store.shrink_to(self.config.cache_bytes.saturating_sub(self.leases.bytes()));
-        actions.append(&mut self.immediate);
+        for action in mem::take(&mut self.immediate) {
+            actions.extend(self.position_before(&action).into_iter().chain([action]));
+        }
         let is_hasty = self.is_planted(PlantedBug::ReplyBeforeJournal);
         let durable = self.store.durable;
         while let Some((_, action)) = self
             .held_back
             .pop_front_if(|(needed, action)| *needed <= durable || (is_hasty && matches!(action, Action::Send(..))))
         {
-            actions.push(action);
+            actions.extend(self.position_before(&action).into_iter().chain([action]));
         }
     }
 

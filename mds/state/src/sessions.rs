@@ -53,6 +53,11 @@ pub(crate) struct Session {
     /// The client has requested the protocol extensions.
     pub has_extensions: bool,
     pub reads_packed_holes: bool,
+    pub wants_positions: bool,
+    /// The batch of the newest position that this MDS has sent to the client.
+    pub sent_batch: Option<u64>,
+    /// The client has used a state that the volume has lost.
+    pub has_lost_history: bool,
     /// The requests for attributes since the client began to list a directory that exceeds the cache.
     pub attribute_requests: u64,
     stored: format::Session,
@@ -154,6 +159,9 @@ impl Sessions {
             requests: BTreeMap::new(),
             has_extensions: false,
             reads_packed_holes: false,
+            wants_positions: false,
+            sent_batch: None,
+            has_lost_history: false,
             stored,
             profile: None,
             access: Access::default(),

@@ -280,6 +280,14 @@ impl Server {
                 let mtime = self.now.wall.succeeding(stored.ctime);
                 self.record_writes(job, ino, client, Written { data_end, mtime })?;
             }
+            (Some(Ending::Discard), window) => {
+                let stored: Inode = self.get(job, &Key::Inode(ino))?.ok_or(Errno::EIO)?;
+                let unreported = window.start.max(stored.data_end)..window.end.next_multiple_of(OBJECT_BYTES);
+                let ranges = Vec::from_iter(Some(unreported).filter(|range| !range.is_empty()));
+                self.perform(job, |server| Io::Trim { ino, ranges, context: server.context(|ids| ids.data) })?;
+                let mtime = self.now.wall.succeeding(stored.ctime);
+                self.record_writes(job, ino, client, Written { data_end: stored.data_end, mtime })?;
+            }
             _ => {}
         }
         self.drop_grant(ino, client);

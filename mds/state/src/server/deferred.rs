@@ -15,7 +15,7 @@ use crate::{
     EXECUTE, Errno, FileKind, Flag, INO_BITS, Ino, Inode, WRITE,
     deferred::{ALL_EXCLUSIVE, BATCH_ENTRIES_MAX, Change, ChangeKind, Delegation, FIRST_GRANT, FIRST_WINDOW, LogEntry},
     format::{Completed, Entry, Key, Writer},
-    protocol::{Claim, Level, Name, RENAME_NO_REPLACE, Release, SLOTS},
+    protocol::{Claim, Level, Name, Position, RENAME_NO_REPLACE, Release, SLOTS},
 };
 
 /// Inode numbers in one delegation.
@@ -120,7 +120,7 @@ impl Server {
         self.exclusive.forget_numbers(client);
         let applied = self.applied_entries(client);
         for claim in claims.iter().filter(|claim| claim.level == Level::None && claim.grant > Some(applied)) {
-            if self.exclusive.holder(claim.ino).is_none() {
+            if !Position::INOS.contains(&claim.ino) && self.exclusive.holder(claim.ino).is_none() {
                 self.exclusive.insert(client, claim.ino);
             }
         }

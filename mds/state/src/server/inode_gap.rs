@@ -17,7 +17,7 @@ const SNAPSHOT_GAP_BITS: u32 = 20;
 #[derive(Debug)]
 pub(super) struct InodeGap {
     length: u64,
-    is_due: bool,
+    pub is_due: bool,
 }
 
 impl InodeGap {
@@ -45,11 +45,15 @@ impl Server {
         if self.inode_gap.length == 0 || !self.sessions.iter().any(|(_, session)| session.retains_locks()) {
             return self.volume.newest_snapshot + 1;
         }
-        let Timestamp { seconds, nanoseconds } = self.now.wall;
-        let time = (seconds.cast_unsigned() << u32::BITS) ^ u64::from(nanoseconds);
         // Fibonacci hashing: the highest bits of the product depend on all bits of the input.
-        let mixed = (time ^ self.inode_gap.length).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.wall_bits() ^ self.inode_gap.length).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.volume.newest_snapshot + 1 + (mixed >> (u64::BITS - SNAPSHOT_GAP_BITS))
+    }
+
+    /// The wall clock's time as one number.
+    pub(super) fn wall_bits(&self) -> u64 {
+        let Timestamp { seconds, nanoseconds } = self.now.wall;
+        (seconds.cast_unsigned() << u32::BITS) ^ u64::from(nanoseconds)
     }
 
     /// Records that the numbers below `end` are in use.

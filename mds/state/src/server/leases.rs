@@ -157,9 +157,11 @@ impl Server {
         self.reclaim_exclusive(client, claims);
         let claimed = claims.iter().filter(|claim| claim.level > Level::None);
         let grants: BTreeMap<_, _> = claimed.filter_map(|claim| Some((claim.ino, claim.grant?))).collect();
+        let ending = if self.session(client).has_lost_history { Ending::Discard } else { Ending::Probe };
         for ino in self.grants.files_of(client) {
             if !grants.get(&ino).is_some_and(|&grant| self.grants.is_current(ino, client, grant)) {
-                self.end_grant(ino, client, Ending::Probe);
+                // Beside a range, the data beyond the recorded end may be that of another writer.
+                self.end_grant(ino, client, if self.grants.has_ranges(ino) { Ending::Probe } else { ending });
             }
         }
         for ino in previous {

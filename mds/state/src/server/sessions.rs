@@ -36,7 +36,10 @@ impl Server {
 
     pub(super) fn handle_hello(&mut self, connection: ConnectionId, peer: Peer, hello: &Hello) {
         let (Peer { client, entity, access }, now) = (peer, self.now.time);
-        // The open files and the cache of such a client describe another history.
+        if self.refuse_lost_history(connection, client, hello) {
+            return;
+        }
+        // The open files and the cache of such a client describe another history. An older client names no position.
         let is_ahead = hello.session.is_some() && self.note_lost_history(&hello.claims);
         if is_ahead && self.sessions.get(client).is_some_and(|known| !known.is_over_for(hello)) {
             tracing::warn!(client, "evicting a client that has used a later state of the volume");
@@ -57,6 +60,8 @@ impl Server {
             let stored = format::Session { number: self.store.open_sequence(), entity, timeout_ms };
             self.put(&Key::Session(client), &stored);
             self.sessions.insert(client, stored, now, true);
+            // If the volume returns with the memory to before this session, only its timeline shows that.
+            self.timelines.is_due = true;
         }
         self.close_connection(client);
         self.sessions.connect(client, connection, access, hello.attempt);
@@ -64,6 +69,7 @@ impl Server {
         let &format::Session { number, timeout_ms, .. } = self.session(client).stored();
         self.session(client).has_extensions = hello.claims.contains(&Claim::EXTENSIONS);
         self.session(client).reads_packed_holes = hello.claims.contains(&Claim::PACKED_HOLES);
+        self.session(client).wants_positions = hello.claims.contains(&Claim::POSITIONS);
         for request in [Claim::EXTENSIONS, Claim::MORE_CHANGES] {
             if hello.claims.contains(&request) {
                 self.send(client, ServerMessage::Extensions);

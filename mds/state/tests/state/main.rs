@@ -5,6 +5,7 @@ mod control;
 mod costs;
 mod deferred;
 mod formats;
+mod history;
 mod holes;
 mod locks;
 mod repair;

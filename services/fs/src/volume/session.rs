@@ -8,7 +8,7 @@ use mds_state::{
     control::LOCKS_RECALL,
     protocol::{ClientMessage, Hello, Level, SLOTS, ServerMessage},
 };
-use tokio::time::timeout;
+use tokio::{task::JoinHandle, time::timeout};
 use types::{Backoff, Error, ErrorCode, ErrorKind, Time};
 
 use super::{State, Volume, is_change};
@@ -181,6 +181,11 @@ impl Volume {
                 tracing::warn!(volume = self.id, "the MDS has evicted this client; starting a new session");
                 self.lose_session(&mut state);
             }
+            ServerMessage::Position(position) => state.session.note_position(position),
+            ServerMessage::Reverted => {
+                drop(state);
+                self.fail_as_reverted();
+            }
             ServerMessage::Salvaged(_) => tracing::warn!(volume = self.id, "the MDS sent an unexpected salvage report"),
             ServerMessage::Denied(cause) => {
                 drop(state);
@@ -206,12 +211,17 @@ impl Volume {
 
     /// The open files may have lost synced writes, so they must not continue in a new session. Later calls by path
     /// start another client of the volume.
+    fn fail_as_reverted(self: &Arc<Self>) {
+        let cause = "the cluster has returned to an earlier state; the open files are stale, so open them again";
+        tracing::error!(volume = self.id, "{cause}");
+        self.fail(Errno::ESTALE, Error::coded(ErrorCode::Blocklisted, cause));
+    }
+
+    /// The cluster map shows a return before any MDS does, provided that the map has changed since that state.
     fn fail_if_reverted(self: &Arc<Self>) -> bool {
         let is_reverted = self.backend.reverts() != self.reverts;
         if is_reverted && self.failure().is_none() {
-            let cause = "the cluster has returned to an earlier state; the open files are stale, so open them again";
-            tracing::error!(volume = self.id, "{cause}");
-            self.fail(Errno::ESTALE, Error::coded(ErrorCode::Blocklisted, cause));
+            self.fail_as_reverted();
         }
         is_reverted
     }
@@ -253,6 +263,7 @@ impl Volume {
 
     pub(super) async fn tick(self: Arc<Self>) {
         let (mut renewed, mut flushed) = (self.backend.now(), self.backend.now());
+        let mut reporting: Option<JoinHandle<()>> = None;
         loop {
             platform::pause(TICK).await;
             self.fail_if_reverted();
@@ -269,6 +280,9 @@ impl Volume {
             if now.since(flushed) >= FLUSH_INTERVAL {
                 flushed = now;
                 self.flush_all(&mut state);
+                if reporting.as_ref().is_none_or(JoinHandle::is_finished) {
+                    reporting = self.report_flushes(&state);
+                }
                 state.with_one_release_message(|state| self.expire_mirrors(state, now));
             }
             self.changed.notify_waiters();

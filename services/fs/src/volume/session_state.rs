@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, mem, sync::Arc, time::Duration};
 
 use mds_state::{
     Credentials, Errno,
-    protocol::{Claim, ClientMessage, Hello, Identity, Operation, Reply, Request, SLOTS},
+    protocol::{Claim, ClientMessage, Hello, Identity, Operation, Position, Reply, Request, SLOTS},
 };
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use types::{Error, Time};
@@ -59,6 +59,8 @@ pub(super) struct Session {
     valid_until: Option<Time>,
     /// Why the volume can no longer be used.
     failure: Option<(Errno, Error)>,
+    /// The newest position of the journal that an MDS has sent, also in an earlier session.
+    position: Option<Position>,
     barrier: u32,
     sequence: u64,
     pending: BTreeMap<u8, Pending>,
@@ -164,6 +166,8 @@ impl Session {
         let has_release_5 = self.attachment.as_ref().is_some_and(|attachment| attachment.has_release_5());
         hello.claims.extend((self.has_release_4() && has_release_5).then_some(Claim::MORE_CHANGES));
         hello.claims.extend(has_release_5.then_some(Claim::PACKED_HOLES));
+        hello.claims.extend(has_release_5.then_some(Claim::POSITIONS));
+        hello.claims.extend(self.position.into_iter().flat_map(Position::to_claims));
         self.send(&ClientMessage::Hello(hello));
         self.is_identified |= !self.has_begun() && self.has_release_4();
         if self.is_identified {
@@ -171,6 +175,15 @@ impl Session {
             let predecessor = if self.has_lost_session { String::new() } else { identity.predecessor.clone() };
             self.send(&ClientMessage::Identify(Identity { predecessor, ..identity.clone() }));
         }
+    }
+
+    pub fn note_position(&mut self, position: Position) {
+        self.position = Some(position);
+    }
+
+    /// Whether an MDS would notice that the volume has lost changes of this client.
+    pub fn has_position(&self) -> bool {
+        self.position.is_some()
     }
 
     pub fn note_extensions(&mut self) {

@@ -13,6 +13,8 @@ pub(super) struct WriteBack {
     writers: BTreeSet<Ino>,
     /// The files for which a task is requesting a write grant, and whether that is for a write-back during a recall.
     acquiring: BTreeSet<(Ino, bool)>,
+    /// The writers that have flushed data since they last reported their size and time to the MDS.
+    unreported: BTreeSet<Ino>,
     /// The sum over the buffers of all writers.
     buffered_bytes: usize,
     /// The kernel cannot drop a page during the write that has filled it, which range grants need.
@@ -30,6 +32,19 @@ impl WriteBack {
 
     pub fn remove_writer(&mut self, ino: Ino) {
         self.writers.remove(&ino);
+        self.unreported.remove(&ino);
+    }
+
+    pub fn unreported(&self) -> Vec<Ino> {
+        self.unreported.iter().copied().collect()
+    }
+
+    pub fn note_flush(&mut self, ino: Ino) {
+        self.unreported.insert(ino);
+    }
+
+    pub fn note_report(&mut self, ino: Ino) {
+        self.unreported.remove(&ino);
     }
 
     /// Returns false if another task is requesting the same grant.
@@ -65,6 +80,7 @@ impl WriteBack {
     /// Forgets the grants of a lost session, whose buffers held `dropped_bytes`.
     pub fn lose_session(&mut self, dropped_bytes: usize) {
         self.writers.clear();
+        self.unreported.clear();
         assert_eq!(mem::take(&mut self.buffered_bytes), dropped_bytes, "the buffers and their total disagree");
     }
 }

@@ -10,6 +10,7 @@ use mds_state::{
     format::object_extents,
     protocol::{Context, Level, Operation, WriteIntent, Written},
 };
+use tokio::task::JoinHandle;
 use types::ErrorKind;
 
 use super::{
@@ -330,8 +331,11 @@ impl Volume {
     }
 
     async fn sync_size(&self, ino: Ino) -> Result<()> {
-        let (flush, resizes) =
-            self.lock().leases.get(ino).map_or((None, 0), |node| (node.flush_report(), node.resizes));
+        let (flush, resizes) = {
+            let mut state = self.lock();
+            state.write_back.note_report(ino);
+            state.leases.get(ino).map_or((None, 0), |node| (node.flush_report(), node.resizes))
+        };
         self.ask(0, Operation::Sync { ino, flush }).await?;
         if let Some((id, written)) = flush.and_then(|flush| Some((flush.grant, flush.written?)))
             && let Some(grant) = self.lock().leases.get_mut(ino).and_then(|node| node.grant.as_mut())
@@ -340,6 +344,25 @@ impl Volume {
             grant.synced = Some((written.data_end, resizes));
         }
         Ok(())
+    }
+
+    /// Starts to report the files with flushed data to the MDS. Only a report advances the journal, so without it a
+    /// return to an earlier state could lose the writes of an open file unnoticed.
+    pub(super) fn report_flushes(self: &Arc<Self>, state: &State) -> Option<JoinHandle<()>> {
+        let (volume, files) = (Arc::clone(self), state.write_back.unreported());
+        if files.is_empty() || !state.session.has_position() {
+            return None;
+        }
+        Some(self.runtime.spawn(async move {
+            let volume = &volume;
+            let report = |ino| async move {
+                if let Err(errno) = volume.sync_size(ino).await {
+                    // The next sync or the end of the grant reports the same.
+                    tracing::debug!(volume = volume.id, ino, %errno, "cannot report the size of a file");
+                }
+            };
+            stream::iter(files).for_each_concurrent(PARALLEL_OBJECTS, report).await;
+        }))
     }
 
     /// Makes everything durable for `syncfs`. Reports once that data was lost, and leaves that error to `fsync` too.
@@ -451,6 +474,7 @@ impl Volume {
         }
         node.assert_invariants();
         state.write_back.note_buffer(before, node.buffer.bytes());
+        state.write_back.note_flush(ino);
         state.deferring.room.stored_at = error.is_none().then(|| self.backend.now());
         if node.buffer.bytes() == 0 {
             state.note_flushed(ino, error);

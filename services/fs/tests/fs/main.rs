@@ -7,6 +7,7 @@ mod cost_laws;
 mod harness;
 mod lost_pgs;
 mod posix;
+mod reverts;
 mod salvage;
 mod simulation;
 mod volumes;

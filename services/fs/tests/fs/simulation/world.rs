@@ -244,6 +244,7 @@ impl Shell {
         };
         server.config.cache_bytes = self.world.lock().cache_bytes.unwrap_or(server.config.cache_bytes);
         server.allow_packed_holes();
+        server.keep_history(self.id);
         let (mut ticks, mut actions) = (interval(Duration::from_millis(100)), Vec::new());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         // A replaced MDS runs on for a while before it learns of its replacement.
@@ -266,6 +267,9 @@ impl Shell {
             for action in actions.drain(..) {
                 self.trace("->", &action);
                 let (connection, message) = match action {
+                    Action::Send(_, ServerMessage::Reverted) => {
+                        return Err(Error::internal("the MDS has taken a failover for a return to an earlier state"));
+                    }
                     Action::Send(connection, message) => (connection, Some(message)),
                     Action::Close(connection) => (connection, None),
                     // The operation goes on even if the MDS crashes.
