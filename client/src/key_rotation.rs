@@ -38,33 +38,42 @@ impl Config {
         let identity =
             Identity { cluster: self.cluster, entity: self.name.clone(), nonce, credential: file.credential() };
         let (monitors, asker) = (ControlClient::new(identity, self.monitors.clone()), Asker::new(random_number()?));
+        let mut interval = POLL_INTERVAL;
         loop {
-            platform::pause(POLL_INTERVAL).await;
+            platform::pause(interval).await;
             // Monitors of earlier releases do not know the command.
-            if let Err(error) = take_pending_key(&monitors, &asker, &self.name, &file).await {
-                tracing::debug!(%error, "cannot check for a pending key");
+            match take_pending_key(&monitors, &asker, &self.name, &file).await {
+                Ok(wanted) => interval = wanted.max(POLL_INTERVAL),
+                Err(error) => tracing::debug!(%error, "cannot check for a pending key"),
             }
         }
     }
 }
 
-async fn take_pending_key(monitors: &ControlClient, asker: &Asker, name: &EntityName, file: &KeyFile) -> Result<()> {
+/// Returns the pause that the monitors want before the next check.
+async fn take_pending_key(
+    monitors: &ControlClient,
+    asker: &Asker,
+    name: &EntityName,
+    file: &KeyFile,
+) -> Result<Duration> {
     let send =
         |prefix, arguments: &[(&str, &str)]| monitors.call(asker.next().request(prefix, arguments, ""), POLL_INTERVAL);
     let reply = send("auth own-pending-key", &[]).await?.into_answer()?.output;
     let pending: PendingKey = serde_json::from_slice(&reply)
         .map_err(|error| Error::internal(format!("cannot parse the reply to `auth own-pending-key`: {error}")))?;
-    let Some(key) = pending.key else { return Ok(()) };
+    let interval = Duration::from_secs(pending.poll_seconds.unwrap_or(0));
+    let Some(key) = pending.key else { return Ok(interval) };
     let key: EntityKey = key.parse()?;
     // A read-only keyring is replaced by its owner.
     let stored = file.store(key.clone());
     if stored.is_err() && !(file.reload().is_ok() && file.key().as_ref() == Some(&key)) {
-        return stored.inspect_err(|error| tracing::warn!(%error, "cannot store the pending key"));
+        stored.inspect_err(|error| tracing::warn!(%error, "cannot store the pending key"))?;
     }
     let arguments = [("entity", &*name.to_string()), ("fingerprint", &key.fingerprint())];
     send("auth commit-pending", &arguments).await?.into_answer()?;
     tracing::info!(keyring = %file.path().display(), "this daemon has a new key");
-    Ok(())
+    Ok(interval)
 }
 
 impl Cluster {

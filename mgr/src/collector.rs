@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! 1. A placement group counts with what its present primary said last; what an earlier primary said is forgotten.
-//! 2. Whoever was not heard for [`REPORT_AGE_MAX`] is not counted as if it still held: the group is stale.
+//! 2. A PG is stale if its report is [`REPORT_AGE_MAX`] overdue, or if no OSD has reported for that long.
 //! 3. What a pool has done never decreases while this manager collects.
 //! 4. A report from an earlier interval of its PG is never clean, and the digest's scope names it (decision 0761).
 
@@ -94,6 +94,10 @@ pub struct Collector {
     intervals: Intervals,
     /// In a large cluster, the last space report and its expiry.
     space_report: Option<(Time, SpaceReport)>,
+    /// The last report of any OSD.
+    reported_at: Time,
+    /// The last report that differed from the one before it.
+    changed_at: Time,
 }
 
 impl Collector {
@@ -102,11 +106,13 @@ impl Collector {
         let was_waiting = !self.not_serving.is_empty();
         let reporter = report.osd.osd;
         let mut progress: BTreeMap<PoolId, IoCounters> = BTreeMap::new();
+        let mut has_changed = now.since(self.reported_at) > REPORT_AGE_MAX
+            || self.osds.get(&reporter).is_none_or(|before| before.what != report.osd);
         for pg in report.pgs {
             // Counters begin anew with each primary; the first report of one has no "before".
-            if let Some((osd, before)) = self.pgs.get(&pg.pg)
-                && *osd == reporter
-            {
+            let before = self.pgs.get(&pg.pg).filter(|(osd, _)| *osd == reporter);
+            has_changed |= before.is_none_or(|(_, before)| before.what != pg);
+            if let Some((_, before)) = before {
                 add(progress.entry(pg.pg.pool).or_default(), &difference(&before.what.io, &pg.io));
             }
             if pg.state.contains(PgStateFlags::ACTIVE) {
@@ -121,9 +127,30 @@ impl Collector {
         }
         self.stores.extend(report.store.map(|store| (reporter, store)));
         self.osds.insert(reporter, Reported { at: now, what: report.osd });
+        self.reported_at = now;
+        if has_changed {
+            self.changed_at = now;
+        }
         self.progress.push_back((now, progress));
         self.forget_old_progress(now);
         was_waiting && self.not_serving.is_empty()
+    }
+
+    /// Whether the figures of a large cluster that were computed at `computed` still hold. Only time can have changed
+    /// them, if the map is the same.
+    pub(crate) fn is_idle_since(&self, computed: Time, now: Time, map: &ClusterMap) -> bool {
+        now.since(computed) < map.idle_scan_interval()
+            && computed.since(self.changed_at) > RATE_WINDOW
+            && now.since(self.reported_at) <= REPORT_AGE_MAX
+    }
+
+    /// Whether a PG's report still holds. An OSD repeats that of a healthy PG only once in `idle_interval`.
+    fn is_fresh(&self, now: Time, report: &Reported<PgStatistics>, idle_interval: Duration) -> bool {
+        let age = now.since(report.at);
+        age <= REPORT_AGE_MAX
+            || (report.what.state.is_healthy()
+                && age <= REPORT_AGE_MAX + idle_interval
+                && now.since(self.reported_at) <= REPORT_AGE_MAX)
     }
 
     /// What is known now, of what the map says there is.
@@ -151,7 +178,7 @@ impl Collector {
         let mut pools: BTreeMap<PoolId, PoolFigures> = BTreeMap::new();
         let (mut left_bytes, mut scope, mut oldest) = (0, DigestScope::default(), map.epoch());
         let mut reports = self.pgs.iter().peekable();
-        self.not_serving.clear();
+        let (mut not_serving, idle_interval) = (BTreeSet::new(), map.idle_interval());
         for pool in map.pools.values() {
             let figures = pools.entry(pool.id).or_default();
             figures.rates = rates.get(&pool.id).copied().unwrap_or_default();
@@ -159,14 +186,16 @@ impl Collector {
             add(&mut digest.rates, &figures.rates);
             for (pg, interval) in pool.pgs().zip(self.intervals.of(pool.id)) {
                 let placement = &interval.placement;
+                while reports.next_if(|(reported, _)| **reported < pg).is_some() {}
                 let unreported;
                 let (statistics, state) = match reports.next_if(|(reported, _)| **reported == pg) {
                     None => {
                         unreported = without_report(map, pg, placement);
                         (&unreported, unreported.state)
                     }
-                    Some((_, (reporter, Reported { at, what }))) => {
-                        let is_stale = placement.acting_primary != Some(*reporter) || now.since(*at) > REPORT_AGE_MAX;
+                    Some((_, (reporter, report @ Reported { what, .. }))) => {
+                        let is_stale =
+                            placement.acting_primary != Some(*reporter) || !self.is_fresh(now, report, idle_interval);
                         let is_outdated =
                             what.epoch < interval.since || (what.epoch < map.epoch() && has_moved(what, placement));
                         // Without a primary, no newer report can come, and the last one is all there is to know.
@@ -192,13 +221,14 @@ impl Collector {
                 left_bytes += statistics.left_bytes;
                 digest.scrub_errors += statistics.scrub.as_ref().map_or(0, |scrub| scrub.errors);
                 if !is_serving(state) {
-                    self.not_serving.insert(pg);
+                    not_serving.insert(pg);
                 }
                 if state != PgStateFlags::ACTIVE.with(PgStateFlags::CLEAN) {
                     digest.pgs_not_clean.push(PgStatistics { state, ..statistics.clone() });
                 }
             }
         }
+        self.not_serving = not_serving;
         scope.epoch = if oldest < self.intervals.unbroken_since { oldest } else { map.epoch() };
         let fresh = self.osds.values().filter(|report| now.since(report.at) <= REPORT_AGE_MAX);
         digest.slow_osds = self.slowness.look(now, map, &fresh.map(|report| &report.what).collect::<Vec<_>>());
@@ -231,7 +261,9 @@ impl Collector {
         self.space.retain(|osd, _| map.osds.contains_key(osd));
         self.served.retain(|osd, _| map.osds.contains_key(osd));
         self.stores.retain(|osd, _| map.osds.contains_key(osd));
-        self.pgs.retain(|pg, _| map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num));
+        // An OSD may have a new PG before this manager has its map, and does not soon repeat the report.
+        let exists = |pg: &PgId| map.pools.get(&pg.pool).is_some_and(|pool| pg.seed < pool.pg_num);
+        self.pgs.retain(|pg, (_, report)| exists(pg) || report.what.epoch > map.epoch);
         self.done.retain(|pool, _| map.pools.contains_key(pool));
     }
 

@@ -26,11 +26,18 @@ const BUCKETS_MAX: usize = 500;
 /// Asks the monitors until the future is dropped. `own_url` is where this manager's dashboard is.
 pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str) -> Infallible {
     let mut interval = ticks(INTERVAL);
-    let mut was_active = false;
+    let (mut was_active, mut pacer) = (false, map::ReportPacer::new(0));
     loop {
         interval.tick().await;
         // A standby asks too: it may be the only manager that is left to report a lost quorum.
-        note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| board.set_standing(standing));
+        let (now, map) = (boot_clock_now(), cluster.map());
+        let pause = if board.is_watched() { Duration::ZERO } else { map.idle_scan_interval() };
+        if pacer.take_due(now, pause, &map.epoch()) {
+            note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| {
+                board.set_standing(standing);
+                pacer.note_delivered(now, map.epoch());
+            });
+        }
         let is_active = board.role() == Role::Active;
         if is_active && !was_active {
             // Said again until it is known.

@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use client::{Cluster, Config};
 use futures::future::BoxFuture;
-use map::{ClusterMap, ConfigOption, ConfigSubject, Mapping};
+use map::{ClusterMap, ConfigOption, ConfigSubject, Mapping, ReportPacer};
 use net::{
     ClientAccess, Identity, Service, ServiceTickets,
     control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
@@ -39,6 +39,8 @@ use crate::{
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
 /// Limits the traffic of space reports in a large cluster to about 200 kB/s.
 const REPORTED_PGS_PER_SECOND: u64 = 4000;
+/// A new leader lacks the space report for at most this long.
+const SPACE_REPEATED_AFTER: Duration = Duration::from_secs(5);
 /// How long the monitors have for an answer.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -57,7 +59,7 @@ impl Handler {
         let active = self.manager.get().filter(|manager| manager.board.role() == Role::Active);
         let manager = active.ok_or_else(|| Error::retry("this manager is not active"))?;
         if command.prefix == tell::POLL {
-            manager.tells.poll(peer, &command.input).await
+            manager.tells.poll(peer, command, manager.cluster.map().idle_interval()).await
         } else if let Some(osd) = peer.osd_id().filter(|_| command.prefix == SpaceReport::COMMAND) {
             let report = wire::decode_space_report(&command.input)?;
             lock(&self.collector).note_space(osd, report);
@@ -255,6 +257,8 @@ async fn beat(
     let (mut active, mut updates) = (false, Updates::new(nonce));
     // A standby receives no reports, and so has no use for a mapping.
     let mut mapping: Option<Mapping> = None;
+    // When and for which epoch the published figures were computed, and their scope.
+    let (mut computed, mut scope) = (None, wire::DigestScope::default());
     loop {
         let followed = mapping.as_ref().map(|mapping| mapping.map().epoch());
         let is_news = |map: &ClusterMap| is_active(map) != active || followed.is_some_and(|epoch| epoch != map.epoch);
@@ -277,10 +281,16 @@ async fn beat(
             if !(lock(&manager.collector).follow(mapping) || is_due || followed.is_none()) {
                 continue;
             }
-            let (mut figures, scope) = lock(&manager.collector).scoped_figures(boot_clock_now(), &map);
-            manager.add_overdue_scrubs(&mut figures.digest);
-            board.set_served(lock(&manager.collector).served().clone());
-            board.publish(wall_clock_milliseconds(), Arc::clone(&map), figures);
+            let now = boot_clock_now();
+            let holds = |(at, epoch)| epoch == map.epoch() && lock(&manager.collector).is_idle_since(at, now, &map);
+            if board.is_watched() || !computed.is_some_and(holds) {
+                let mut figures;
+                (figures, scope) = lock(&manager.collector).scoped_figures(now, &map);
+                manager.add_overdue_scrubs(&mut figures.digest);
+                board.set_served(lock(&manager.collector).served().clone());
+                board.publish(wall_clock_milliseconds(), Arc::clone(&map), figures);
+                computed = Some((now, map.epoch()));
+            }
             let figures = board.figures();
             let call = |message: wire::ControlMessage| async move {
                 MessageReply::try_from(control.send(&message.into(), ANSWER_DEADLINE).await?)
@@ -292,7 +302,8 @@ async fn beat(
                 Err(error) => tracing::info!(%error, "cannot send the PG statistics to the monitors"),
             }
         } else {
-            mapping = None;
+            (mapping, computed) = (None, None);
+            manager.tells.end_polls();
             board.stand_by();
         }
         let has_digest = digest.is_some();
@@ -308,17 +319,26 @@ async fn beat(
 /// Sends the monitors the space of the PGs while this manager is active.
 async fn report_space(manager: &Manager, control: &ControlClient) -> Infallible {
     let mut interval = ticks(BEACON_INTERVAL);
+    let mut pacer = ReportPacer::new(0);
     loop {
         interval.tick().await;
-        let figures = manager.board.figures();
-        if manager.board.role() == Role::Active
-            && manager.cluster.map().daemons_support(Release::FOURTH)
-            && let Ok(ControlReply::Failed(error)) | Err(error) =
-                control.call(figures.space.to_request(), ANSWER_DEADLINE).await
-        {
-            tracing::debug!(%error, "cannot report the space of the PGs");
+        let (map, now) = (manager.cluster.map(), boot_clock_now());
+        if manager.board.role() != Role::Active || !map.daemons_support(Release::FOURTH) {
+            continue;
         }
-        for _ in 0..figures.space.pgs.len() as u64 / REPORTED_PGS_PER_SECOND {
+        let (pgs, request) = {
+            let figures = manager.board.figures();
+            (figures.space.pgs.len() as u64, figures.space.to_request())
+        };
+        if pacer.take_due(now, SPACE_REPEATED_AFTER, &request) {
+            match control.call(request.clone(), ANSWER_DEADLINE).await {
+                Ok(ControlReply::Failed(error)) | Err(error) => {
+                    tracing::debug!(%error, "cannot report the space of the PGs");
+                }
+                Ok(_) => pacer.note_delivered(now, request),
+            }
+        }
+        for _ in 0..pgs / REPORTED_PGS_PER_SECOND {
             interval.tick().await;
         }
     }

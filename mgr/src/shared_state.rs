@@ -179,7 +179,11 @@ impl Manager {
             None => (self.load_history().await?, 1),
         };
         let map = self.cluster.map();
-        history.observe(&lock(&self.collector).observation(wall_clock_milliseconds(), &map, recovered_bytes));
+        // An observation scans all PGs, and only recovery needs one each second.
+        let (now, period) = (boot_clock_now(), map.idle_scan_interval().as_secs().max(1));
+        if seconds.is_multiple_of(period) || !lock(&self.collector).is_idle_since(now, now, &map) {
+            history.observe(&lock(&self.collector).observation(wall_clock_milliseconds(), &map, recovered_bytes));
+        }
         let stored = seconds.is_multiple_of(HISTORY_STORED_EVERY).then(|| history.clone());
         *lock(&self.history) = Some((history, seconds));
         let Some(stored) = stored else { return Ok(()) };

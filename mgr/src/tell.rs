@@ -14,7 +14,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use client::{Error, Result};
 use futures::future::join_all;
 use map::ClusterMap;
@@ -26,7 +25,7 @@ use tokio::{
     time::timeout,
 };
 use types::{EntityKind, EntityName, Time};
-use wire::CommandAnswer;
+use wire::{CommandAnswer, CommandRequest};
 
 pub use self::agent::serve_tells;
 use crate::{commands::reply, shared_state::lock};
@@ -37,6 +36,8 @@ pub(crate) const POLL: &str = "tell poll";
 pub(crate) const GATEWAY_PREFIX: &str = "s3.";
 /// How long a poll stays open without a command. A daemon notices a new active manager within this time.
 const POLL_LENGTH: Duration = Duration::from_secs(5);
+/// The argument of a poll with the seconds for which it may stay open. It repeats the status of the previous reply.
+const POLL_SECONDS: &str = "seconds";
 /// How long a daemon has to reply. Clients wait five seconds for a monitor before they try another.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(4);
 /// Daemons that have not polled for this long are forgotten.
@@ -70,6 +71,17 @@ struct Mailbox {
     running: Option<(u64, Waiting)>,
 }
 
+impl Mailbox {
+    fn is_polled(&self) -> bool {
+        Arc::strong_count(&self.receiver) > 1
+    }
+}
+
+/// The length of a poll for which the manager has offered these seconds, or nothing.
+fn poll_length(seconds: &str) -> Duration {
+    seconds.parse::<u16>().map_or(POLL_LENGTH, |seconds| Duration::from_secs(seconds.into()))
+}
+
 /// The mailboxes of all daemons, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Exchange {
@@ -87,10 +99,19 @@ impl Exchange {
     }
 
     /// Takes a daemon's last result, if any, and waits for its next task. The reply is empty if there is none.
-    pub async fn poll(&self, daemon: &EntityName, input: &Bytes) -> Result<CommandAnswer> {
+    ///
+    /// The OSDs of a large cluster are offered polls of `idle_interval`. An older OSD ignores the offer.
+    pub async fn poll(
+        &self,
+        daemon: &EntityName,
+        poll: &CommandRequest,
+        idle_interval: Duration,
+    ) -> Result<CommandAnswer> {
+        let offered = Some(idle_interval).filter(|interval| daemon.kind == EntityKind::Osd && *interval > POLL_LENGTH);
+        let accepted = poll_length(poll.arguments.get(POLL_SECONDS).map_or("", String::as_str));
         let is_gateway = daemon.kind == EntityKind::Client && daemon.id.starts_with(GATEWAY_PREFIX);
         let daemon = if is_gateway { daemon.id.clone() } else { daemon.to_string() };
-        let completion = serde_json::from_slice::<Completion>(input).ok();
+        let completion = serde_json::from_slice::<Completion>(&poll.input).ok();
         let (running, receiver) = self.with_mailbox(&daemon, |mailbox| {
             mailbox.polled_at = boot_clock_now();
             (mailbox.running.take(), Arc::clone(&mailbox.receiver))
@@ -108,16 +129,24 @@ impl Exchange {
                 }
             }
         };
-        let Ok(Some((line, waiting))) = timeout(POLL_LENGTH, next).await else { return Ok(CommandAnswer::default()) };
+        let Ok(Some((line, waiting))) = timeout(accepted.min(offered.unwrap_or(POLL_LENGTH)), next).await else {
+            let status = offered.map(|length| length.as_secs().to_string()).unwrap_or_default();
+            return Ok(CommandAnswer { status, ..CommandAnswer::default() });
+        };
         let id = boot_clock_now().as_nanoseconds();
         self.with_mailbox(&daemon, |mailbox| mailbox.running = Some((id, waiting)));
         reply("", &Task { id, line })
     }
 
+    /// Replies to all open polls, so that their daemons look for the active manager.
+    pub fn end_polls(&self) {
+        lock(&self.mailboxes).clear();
+    }
+
     /// The daemons that are in the map or poll, and that `target` names: one daemon, or `TYPE.*`.
     fn resolve(&self, map: &ClusterMap, target: &str) -> BTreeSet<String> {
         let (mut mailboxes, now) = (lock(&self.mailboxes), boot_clock_now());
-        mailboxes.retain(|_, mailbox| now.since(mailbox.polled_at) < SILENCE_MAX);
+        mailboxes.retain(|_, mailbox| mailbox.is_polled() || now.since(mailbox.polled_at) < SILENCE_MAX);
         let managers = map.managers.active.iter().chain(map.managers.standbys.values());
         let others =
             mailboxes.keys().filter(|name| !["osd.", "mon.", "mgr."].iter().any(|kind| name.starts_with(kind)));
@@ -176,5 +205,27 @@ impl Exchange {
         }
         let value = |result: Result<Value>| result.unwrap_or_else(|error| json!({ "error": error.message }));
         Ok(results.into_iter().map(|(daemon, result)| (daemon, value(result))).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::Instant;
+    use wire::CommandId;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_an_osd_that_accepts_the_offer_gets_a_long_poll() {
+        for (daemon, accepted, expected) in
+            [("osd.1", "", (5, "60")), ("osd.1", "60", (60, "60")), ("mon.a", "60", (5, ""))]
+        {
+            let arguments = [(POLL_SECONDS.to_owned(), accepted.to_owned())].into();
+            let poll =
+                CommandRequest { id: CommandId::UNRECORDED, prefix: POLL.to_owned(), arguments, input: "".into() };
+            let (exchange, begun) = (Exchange::default(), Instant::now());
+            let reply = exchange.poll(&daemon.parse().unwrap(), &poll, Duration::from_secs(60)).await.unwrap();
+            assert_eq!((begun.elapsed().as_secs(), reply.status.as_str()), expected, "{daemon}");
+        }
     }
 }

@@ -1,9 +1,12 @@
 //! The cluster time that class methods see (decision 0340).
 
+use std::sync::Arc;
+
+use map::{PublishedMap, ReportPacer};
 use net::control::ControlClient;
 use telemetry::clock::{boot_clock_now, instant_of, wall_clock_milliseconds};
 use tokio::sync::watch;
-use types::{Error, ErrorKind, Result, TimeReading};
+use types::{Error, ErrorKind, OsdId, Result, TimeReading};
 use wire::{CommandId, ConditionReport};
 
 use crate::monitors::report_condition;
@@ -33,11 +36,18 @@ impl Clock {
     }
 
     /// Takes readings for ever, and reports a wrong local clock and the failing tasks of this process.
-    pub async fn follow(self, host: String) {
+    pub async fn follow(self, osd: OsdId, host: String, maps: watch::Receiver<Option<Arc<PublishedMap>>>) {
+        let mut pacer = ReportPacer::new(osd.0);
         loop {
             tokio::time::sleep_until(instant_of(boot_clock_now().next_beat(TimeReading::INTERVAL)).into()).await;
-            if let Err(error) = self.read().await {
-                tracing::debug!(%error, "cannot read the cluster time; continuing from the last reading");
+            let (now, interval) = (boot_clock_now(), maps.borrow().as_ref().map(|map| map.idle_interval()));
+            if pacer.take_due(now, interval.unwrap_or_default(), &()) {
+                match self.read().await {
+                    Ok(()) => pacer.note_delivered(now, ()),
+                    Err(error) => {
+                        tracing::debug!(%error, "cannot read the cluster time; continuing from the last reading");
+                    }
+                }
             }
             let last = *self.reading.borrow();
             let skew_ms =

@@ -18,6 +18,7 @@ mod damage;
 mod damage_report;
 mod encoding;
 mod file_system;
+mod home_monitor;
 mod last_floors;
 mod monitors;
 mod network_stack;

@@ -3,22 +3,24 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use auth::ServiceKeys;
-use map::PublishedMap;
-use net::{ServiceTickets, control::ControlClient};
+use map::{PublishedMap, ReportPacer};
+use net::{Identity, ServiceTickets, control::ControlClient};
 use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
 use tokio::sync::{Semaphore, mpsc, watch};
 use types::{Epoch, ErrorKind, Result};
-use wire::{ConditionReport, ControlMessage, ControlReply, ControlRequest, MessageReply};
+use wire::{
+    ConditionReport, ControlMessage, ControlReply, ControlRequest, MessageReply, SpaceReport, StatisticsReport,
+};
 
-use crate::{boot_hold::BootHold, clock::Clock, worker::WorkerEvent};
+use crate::{boot_hold::BootHold, clock::Clock, home_monitor::HomeMonitor, worker::WorkerEvent};
 
 /// Questions to monitors in flight. What finds no place is dropped: the machine asks again for all it still wants.
 const QUESTIONS_MAX: usize = 64;
@@ -30,6 +32,10 @@ const HELD_BOOT_MAX: Duration = Duration::from_secs(1);
 const KEYS_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to wait before subscribing again after a subscription broke.
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
+/// The manager keeps a space report until the next one, so even a small cluster rarely repeats it.
+const SPACE_REPEATED_AFTER: Duration = Duration::from_secs(30);
+
+type Pacer<T> = Arc<Mutex<ReportPacer<T>>>;
 
 /// Numbers the statistics reports from 1, so that a caller can wait until a new one has reached the manager.
 #[derive(Debug, Default)]
@@ -57,7 +63,13 @@ pub(crate) struct Monitors {
     pub reports: Arc<ReportSequence>,
     hold: BootHold,
     client: ControlClient,
+    home: Arc<HomeMonitor>,
     managers: ControlClient,
+    /// With the epoch of the OSD's last boot.
+    beacons: Pacer<Option<Epoch>>,
+    /// Both with the manager's address.
+    statistics: Pacer<(SocketAddr, StatisticsReport)>,
+    space: Pacer<(SocketAddr, SpaceReport)>,
     questions: Arc<Semaphore>,
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
@@ -67,14 +79,18 @@ pub(crate) struct Monitors {
 }
 
 impl Monitors {
-    pub fn new(client: ControlClient, events: mpsc::Sender<WorkerEvent>, hold: BootHold) -> Self {
-        let managers = client.for_managers();
+    pub fn new(client: ControlClient, identity: Identity, events: mpsc::Sender<WorkerEvent>, hold: BootHold) -> Self {
+        let (managers, id) = (client.for_managers(), identity.entity.osd_id().map_or(0, |osd| osd.0));
         Self {
             clock: Clock::new(client.clone()),
             reports: Arc::default(),
             hold,
             client,
+            home: Arc::new(HomeMonitor::new(identity)),
             managers,
+            beacons: Arc::new(ReportPacer::new(id).into()),
+            statistics: Arc::new(ReportPacer::new(id).into()),
+            space: Arc::new(ReportPacer::new(id).into()),
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             events,
             epoch: Arc::default(),
@@ -94,6 +110,7 @@ impl Monitors {
         let epoch = map.epoch().0;
         if self.epoch.swap(epoch, Ordering::Relaxed) != epoch {
             self.client.follow(map.map().monitor_addresses());
+            self.home.follow(map);
             self.map.send_replace(Some(map.clone()));
         }
     }
@@ -182,18 +199,66 @@ impl Monitors {
         }
     }
 
-    /// Reports to the active manager.
-    pub fn report(&self, manager: SocketAddr, request: ControlRequest) {
-        let Ok(permit) = self.questions.clone().try_acquire_owned() else { return };
-        let this = self.clone();
-        let is_numbered = matches!(request, ControlRequest::Statistics(_));
-        let number = if is_numbered { self.reports.sent.fetch_add(1, Ordering::Relaxed) + 1 } else { 0 };
-        tokio::task::spawn_local(async move {
-            match this.managers.poll_at(manager, request, ANSWER_DEADLINE).await {
-                Ok(ControlReply::Failed(error)) | Err(error) => {
-                    tracing::debug!(%error, %manager, "the manager did not take statistics");
+    /// Sends a beacon, unless the monitors have received one in this `interval` and since the OSD's last boot.
+    pub fn send_beacon(&self, beacon: ControlRequest, interval: Duration) {
+        let ControlRequest::Beacon { osd, .. } = beacon else { return self.ask(beacon) };
+        let booted = self.map.borrow().as_ref().and_then(|map| Some(map.osds.get(&osd)?.up_from));
+        let Some(client) = self.home.client().0.filter(|_| !interval.is_zero()) else { return self.ask(beacon) };
+        let home = Arc::clone(&self.home);
+        self.send_paced(&self.beacons, interval, booted, |_| async move {
+            client.call(beacon, ANSWER_DEADLINE).await.inspect_err(|_| home.note_failure(&client))
+        });
+    }
+
+    /// Sends the statistics to the active manager. A large cluster omits them while they are healthy and unchanged.
+    pub fn report_statistics(&self, manager: SocketAddr, report: StatisticsReport) {
+        let is_healthy = report.pgs.iter().all(|pg| pg.state.is_healthy());
+        let interval = if is_healthy { self.idle_interval() } else { Duration::ZERO };
+        let (managers, reports) = (self.managers.clone(), Arc::clone(&self.reports));
+        self.send_paced(&self.statistics, interval, (manager, report), |(_, report)| {
+            let request = ControlRequest::Statistics(Box::new(report.clone()));
+            let number = reports.sent.fetch_add(1, Ordering::Relaxed) + 1;
+            async move {
+                let reply = managers.poll_at(manager, request, ANSWER_DEADLINE).await?;
+                if !matches!(reply, ControlReply::Failed(_)) {
+                    reports.acknowledged.fetch_max(number, Ordering::Relaxed);
                 }
-                Ok(_) => _ = this.reports.acknowledged.fetch_max(number, Ordering::Relaxed),
+                Ok(reply)
+            }
+        });
+    }
+
+    /// Sends the space of the PGs to the active manager, if it has changed or is due to be repeated.
+    pub fn report_space(&self, manager: SocketAddr, report: SpaceReport) {
+        let (managers, interval) = (self.managers.clone(), self.idle_interval().max(SPACE_REPEATED_AFTER));
+        self.send_paced(&self.space, interval, (manager, report), |(_, report)| {
+            let request = report.to_request();
+            async move { managers.poll_at(manager, request, ANSWER_DEADLINE).await }
+        });
+    }
+
+    fn idle_interval(&self) -> Duration {
+        self.map.borrow().as_ref().map(|map| map.idle_interval()).unwrap_or_default()
+    }
+
+    /// Runs `send` if the report is due. The caller's next report takes the place of a retry.
+    fn send_paced<T: PartialEq + 'static, F: Future<Output = Result<ControlReply>> + 'static>(
+        &self,
+        pacer: &Pacer<T>,
+        interval: Duration,
+        report: T,
+        send: impl FnOnce(&T) -> F,
+    ) {
+        let (pacer, now) = (Arc::clone(pacer), boot_clock_now());
+        if !pacer.lock().unwrap_or_else(PoisonError::into_inner).take_due(now, interval, &report) {
+            return;
+        }
+        let Ok(permit) = self.questions.clone().try_acquire_owned() else { return };
+        let sending = send(&report);
+        tokio::task::spawn_local(async move {
+            match sending.await {
+                Ok(ControlReply::Failed(error)) | Err(error) => tracing::debug!(%error, "a report was not accepted"),
+                Ok(_) => pacer.lock().unwrap_or_else(PoisonError::into_inner).note_delivered(now, report),
             }
             drop(permit);
         });
@@ -237,21 +302,30 @@ impl Monitors {
     pub async fn subscribe(self) {
         loop {
             let have = Epoch(self.epoch.load(Ordering::Relaxed));
-            match self.client.subscribe(have).await {
-                Ok(mut maps) => {
-                    while let Some(share) = maps.next().await {
-                        if self.events.send(WorkerEvent::Machine(Event::Maps(share))).await.is_err() {
-                            return;
-                        }
-                    }
+            let (home, replaced) = self.home.client();
+            tokio::select! {
+                () = self.receive_maps(home.as_ref().unwrap_or(&self.client), have) => {
+                    home.iter().for_each(|home| self.home.note_failure(home));
                 }
-                Err(error) => tracing::debug!(%error, "no monitor takes a subscription yet"),
+                () = replaced => {}
             }
             if self.events.is_closed() {
                 return;
             }
             let again = instant_of(boot_clock_now() + SUBSCRIBE_AGAIN_AFTER);
             tokio::time::sleep_until(again.into()).await;
+        }
+    }
+
+    /// Passes on the maps of one subscription, until it or the worker ends.
+    async fn receive_maps(&self, monitors: &ControlClient, have: Epoch) {
+        match monitors.subscribe(have).await {
+            Ok(mut maps) => {
+                while let Some(share) = maps.next().await
+                    && self.events.send(WorkerEvent::Machine(Event::Maps(share))).await.is_ok()
+                {}
+            }
+            Err(error) => tracing::debug!(%error, "no monitor takes a subscription yet"),
         }
     }
 }

@@ -191,7 +191,7 @@ async fn run_rounds(
         upkeep.finish(maintained.and(found.map(|found| damage.note(found))));
         if let Some((manager, mut report)) = report {
             damage.add_for_older_monitors(whoami, &mut report);
-            monitors.report(manager, report.to_request());
+            monitors.report_space(manager, report);
         }
     }
 }

@@ -159,7 +159,7 @@ async fn serve(
     tracing::info!(osd = %settings.id, %address, pgs = machine.pgs().count(), "serving");
 
     let (events, inbox) = mpsc::channel(EVENTS_MAX);
-    let monitors = Monitors::new(control, events.clone(), hold);
+    let monitors = Monitors::new(control, identity.clone(), events.clone(), hold);
     let sessions = Sessions::new(identity.credential.clone(), tickets.clone(), listener.encryption(), events.clone())
         .with_offload(offload);
     sessions.activity.declare(&settings.admin);
@@ -181,7 +181,8 @@ async fn serve(
     serving(address);
     let subscribing = tokio::task::spawn_local(monitors.clone().subscribe());
     let renewing = tokio::task::spawn_local(monitors.clone().renew_ticket_keys(tickets));
-    let clock = tokio::task::spawn_local(monitors.clock.clone().follow(settings.host.clone()));
+    let clock =
+        tokio::task::spawn_local(monitors.clock.clone().follow(settings.id, settings.host.clone(), monitors.maps()));
     let window = Window::new(worker.completions.clone());
     let measuring = tokio::task::spawn_local(report_space(settings.id, store.clone(), window, monitors.clone()));
     let window = Window::new(worker.completions.clone());

@@ -252,11 +252,14 @@ impl Worker {
                     self.call(pg, ticket, reads, calls);
                 }
                 Action::Place(job) => self.place(job),
+                Action::AskMonitors(request) if matches!(*request, wire::ControlRequest::Beacon { .. }) => {
+                    self.monitors.send_beacon(*request, self.machine.idle_beacon_interval(boot_clock_now()));
+                }
                 Action::AskMonitors(request) => self.monitors.ask(*request),
                 Action::Report { manager, mut report } => {
                     report.osd.refused_connections = self.door.visitors.counts().refused_in_all();
                     report.store = Some(self.store.counts());
-                    self.monitors.report(manager, wire::ControlRequest::Statistics(report));
+                    self.monitors.report_statistics(manager, *report);
                 }
                 Action::MeasureUsage => {
                     self.submit_postponed(Then::GoOn);

@@ -29,6 +29,7 @@ pub mod fs;
 mod gate;
 mod history;
 mod idle_disks;
+mod idle_reports;
 mod increment;
 mod lineage;
 mod lost_pgs;
@@ -72,6 +73,8 @@ pub use follower::MapFollower;
 pub use gate::{EXTENSION_NAME_BYTES_MAX, EXTENSION_VALUE_BYTES_MAX, EXTENSIONS_MAX};
 pub use history::MapHistory;
 pub use idle_disks::IDLE_DISK_SLEEP;
+#[doc(hidden)]
+pub use idle_reports::ReportPacer;
 pub use increment::{Change, Death, Increment};
 pub use lost_pgs::LostPg;
 pub use mapping::{Mapping, MappingPart, MappingWork};

@@ -8,7 +8,7 @@ use protection::{Copies, Topology};
 use types::{PgId, Time};
 use wire::{OverduePgs, PgStateFlags, PgStatistics, ScrubRecord};
 
-use super::{Collector, REPORT_AGE_MAX};
+use super::Collector;
 
 /// Overdue PGs that a digest names; health shows no more.
 const OVERDUE_LISTED_MAX: usize = 50;
@@ -51,9 +51,10 @@ impl Collector {
 
     /// The number of PGs that were not recently reported as clean on the OSDs where this mapping places them.
     pub(crate) fn unsettled_pgs(&self, now: Time, mapping: &Mapping) -> usize {
+        let idle_interval = mapping.map().idle_interval();
         let is_settled = |pg: PgId, place: &map::Placement| {
             self.pgs.get(&pg).is_some_and(|(_, report)| {
-                now.since(report.at) <= REPORT_AGE_MAX
+                self.is_fresh(now, report, idle_interval)
                     && report.what.state.is_healthy()
                     && report.what.acting.iter().copied().map(Some).eq(place.up.iter().copied())
             })

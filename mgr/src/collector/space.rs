@@ -74,7 +74,7 @@ impl Collector {
             activity.totals = self.done.get(pool).copied().unwrap_or_default();
             activity.rates = rates.get(pool).copied().unwrap_or_default();
         }
-        for (pg, (_, reported)) in &self.pgs {
+        for (pg, (_, reported)) in self.pgs.iter().filter(|(pg, _)| map.pools.contains_key(&pg.pool)) {
             let (activity, statistics) = (report.pools.entry(pg.pool).or_default(), &reported.what);
             activity.degraded_copies += statistics.degraded_copies;
             activity.misplaced_copies += statistics.misplaced_copies;

@@ -2,9 +2,9 @@
 
 use std::future::ready;
 
-use map::{Change, Increment, Pool, PublishedMap};
+use map::{Change, ClusterMap, Increment, Pool, PublishedMap};
 use tests_maps::{MapBuilder, replicated_pool};
-use types::{Epoch, Error, OsdId, PgId, PoolId, Time};
+use types::{Epoch, Error, OsdId, OsdUuid, PgId, PoolId, Time, Uuid};
 use wire::{PgStateFlags, StatisticsReport};
 
 use super::*;
@@ -124,4 +124,37 @@ async fn only_changes_are_sent_unless_the_leader_may_lack_their_base() {
         assert_eq!(sizes, expected);
         assert!(received == figures.digest);
     }
+}
+
+#[test]
+fn a_large_cluster_keeps_an_idle_osds_healthy_pgs_while_other_osds_report() {
+    let mut map = MapBuilder::after(ClusterMap::clone(&cluster(1)));
+    for osd in 6..3000 {
+        map.add(Change::OsdCreate { osd: OsdId(osd), uuid: OsdUuid(Uuid((u128::from(osd) << 64).to_be_bytes())) });
+    }
+    let (map, at) = (map.build().unwrap(), |seconds: u64| Time::from_milliseconds(seconds * 1000));
+    assert_eq!(map.idle_interval().as_secs(), 20);
+    let degraded = PgStateFlags::ACTIVE.with(PgStateFlags::DEGRADED);
+    // The PG's state, the last report of another OSD, the time of the digest, and whether the PG is stale.
+    for (state, other, now, expected) in
+        [(None, 30, 30, false), (None, 31, 31, true), (None, 0, 11, true), (Some(degraded), 11, 11, true)]
+    {
+        let mut collector = Collector::default();
+        report(&mut collector, &map, |pg| state.or(clean(pg)));
+        collector.note(at(other), StatisticsReport { pgs: Vec::new(), ..sample::report(OsdId(7), &map, 0) });
+        let found = collector.figures(at(now), &map).pools[&PoolId(1)].states[0];
+        assert_eq!(found.contains(PgStateFlags::STALE), expected, "{state:?}, {other}, {now}");
+    }
+}
+
+#[test]
+fn a_pg_that_is_reported_before_the_managers_map_has_it_is_kept() {
+    let before = cluster(4);
+    let pool = Pool { size: 2, min_size: 1, ..replicated_pool(PoolId(2), "q", 4) };
+    let mut after = MapBuilder::after(ClusterMap::clone(&before));
+    after.add_pool(pool);
+    let (after, mut collector) = (after.build().unwrap(), Collector::default());
+    report(&mut collector, &after, clean);
+    collector.figures(NOW, &before);
+    assert_eq!(collector.figures(NOW, &after).digest.pgs_not_clean, []);
 }

@@ -11,13 +11,13 @@ use telemetry::admin::AdminDesk;
 use types::{Backoff, BootNonce, EntityName, Seed};
 use wire::{CommandId, ControlRequest};
 
-use super::{Completion, POLL, POLL_LENGTH, Task};
+use super::{Completion, POLL, POLL_SECONDS, Task, poll_length};
 use crate::shared_state::MONITORS_DEADLINE;
 
 /// The pause after a failure.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(3));
-/// Also the time to detect a frozen manager, which the monitors replace after ten seconds by default.
-const POLL_TIMEOUT: Duration = POLL_LENGTH.saturating_add(Duration::from_secs(2));
+/// A manager that has not replied so long after the end of a poll may be frozen, and the monitors may have replaced it.
+const POLL_GRACE: Duration = Duration::from_secs(2);
 
 struct Agent {
     control: ControlClient,
@@ -50,20 +50,24 @@ pub async fn serve_tells(config: &Config, entity: EntityName, desk: AdminDesk) -
 }
 
 impl Agent {
-    fn request(&mut self, prefix: &str, input: Bytes) -> ControlRequest {
+    fn request(&mut self, prefix: &str, arguments: &[(&str, &str)], input: Bytes) -> ControlRequest {
         self.id.sequence += 1;
-        self.id.request(prefix, &[], input)
+        self.id.request(prefix, arguments, input)
     }
 
     /// Finds the active manager, and polls it until that fails.
     async fn serve(&mut self) -> Result<Infallible> {
-        let request = self.request("mgr dump", Bytes::new());
+        let request = self.request("mgr dump", &[], Bytes::new());
         let managers: MgrMap = parse(&self.control.call(request, MONITORS_DEADLINE).await?.into_answer()?.output)?;
         let address = managers.active_addr.ok_or_else(|| Error::retry("no manager is active"))?;
-        let mut input = Bytes::new();
+        let (mut input, mut offer) = (Bytes::new(), String::new());
         loop {
-            let request = self.request(POLL, std::mem::take(&mut input));
-            let task = self.managers.poll_at(address, request, POLL_TIMEOUT).await?.into_answer()?.output;
+            let accepted = (!offer.is_empty()).then_some((POLL_SECONDS, offer.as_str()));
+            let request = self.request(POLL, accepted.as_slice(), std::mem::take(&mut input));
+            let reply =
+                self.managers.poll_at(address, request, poll_length(&offer) + POLL_GRACE).await?.into_answer()?;
+            let task = reply.output;
+            offer = reply.status;
             self.backoff.reset();
             if !task.is_empty() {
                 let Task { id, line } = parse(&task)?;

@@ -36,11 +36,14 @@ pub struct Key {
 #[non_exhaustive]
 pub struct PendingKey {
     pub key: Option<String>,
+    /// The seconds after which the daemon should ask again, if a large cluster wants that later than usual.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub poll_seconds: Option<u64>,
 }
 
 impl PendingKey {
     pub fn new(key: Option<String>) -> Self {
-        Self { key }
+        Self { key, poll_seconds: None }
     }
 }
 

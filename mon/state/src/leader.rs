@@ -126,6 +126,16 @@ pub(crate) struct Work {
     expected: Option<Option<bytes::Bytes>>,
 }
 
+impl Work {
+    /// Whether this is a host's report in a large cluster, where the reports of one tick share a round and an entry.
+    fn can_wait(&self, state: &State) -> bool {
+        let ControlRequest::Command(command) = &self.request else { return false };
+        state.map().is_some_and(|map| !map.idle_interval().is_zero())
+            && command.prefix == "config-key set"
+            && command.arguments.get("key").is_some_and(|key| records::matches(records::HOST_STATUS.pattern, key))
+    }
+}
+
 /// What is owed to a token once the entry has taken effect.
 #[derive(Debug, Clone, PartialEq)]
 enum Owed {
@@ -138,6 +148,8 @@ struct InFlight {
     sequence: u64,
     owed: Vec<(Token, Owed)>,
     clients: Option<ClientBlock>,
+    /// Whether the entry holds only hosts' reports, which call for no further round.
+    is_routine: bool,
 }
 
 /// Whether a machine checks its invariants after each event.
@@ -219,7 +231,7 @@ impl Leader {
 
     fn plan_if_due(&mut self, now: Time, state: &State, actions: &mut Vec<Action>) {
         let tick = now >= self.next_tick;
-        if self.in_flight.is_none() && (tick || self.attention || !self.queue.is_empty()) {
+        if self.in_flight.is_none() && (tick || self.attention || self.queue.iter().any(|work| !work.can_wait(state))) {
             self.attention = false;
             if tick {
                 self.next_tick = now + TICK;
@@ -271,7 +283,7 @@ impl Leader {
             };
             actions.push(Action::Answer { token, reply });
         }
-        self.attention = true;
+        self.attention |= !in_flight.is_routine;
     }
 
     fn handle_lost(&mut self, actions: &mut Vec<Action>) {
@@ -290,6 +302,7 @@ impl Leader {
         loop {
             let batch_len = self.batch_len();
             let batch: Vec<Work> = self.queue.drain(..batch_len).collect();
+            let has_only_reports = !batch.is_empty() && batch.iter().all(|work| work.can_wait(state));
             let planned = round::plan_round(round::Input {
                 now,
                 state,
@@ -317,7 +330,9 @@ impl Leader {
                 }
                 continue;
             };
-            self.in_flight = Some(InFlight { sequence: entry.sequence, owed: planned.owed, clients: planned.clients });
+            let is_routine = has_only_reports && matches!(entry.map, MapStep::Keep);
+            self.in_flight =
+                Some(InFlight { sequence: entry.sequence, owed: planned.owed, clients: planned.clients, is_routine });
             actions.push(Action::Propose(Box::new(entry)));
             return;
         }
@@ -350,7 +365,8 @@ impl Leader {
             log: Vec::new(),
             forget_through: None,
         };
-        self.in_flight = Some(InFlight { sequence: entry.sequence, owed: Vec::new(), clients: None });
+        self.in_flight =
+            Some(InFlight { sequence: entry.sequence, owed: Vec::new(), clients: None, is_routine: false });
         actions.push(Action::Propose(Box::new(entry)));
     }
 

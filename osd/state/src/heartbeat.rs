@@ -201,6 +201,11 @@ impl Heartbeats {
         self.watched.get(&osd).is_some_and(|watched| watched.reported)
     }
 
+    /// Whether a peer is reported, or has been silent for half of the time after which it will be.
+    pub fn has_silent_peer(&self, now: Time) -> bool {
+        self.watched.values().any(|watched| watched.reported || now.since(watched.heard) > self.grace / 2)
+    }
+
     pub fn note_hung(&mut self, osd: OsdId, is_hung: bool) {
         if let Some(watched) = self.watched.get_mut(&osd) {
             watched.is_hung = is_hung;
@@ -361,6 +366,19 @@ mod tests {
         let counts: Vec<_> = links.iter().map(|link| (link.peer, link.slow_pings, link.pings)).collect();
         assert_eq!(counts, [(OsdId(1), 12, 60)]);
         assert_eq!(heartbeats.slow_links(at(116)), []);
+    }
+
+    #[test]
+    fn a_silence_shows_two_rounds_before_it_is_reported() {
+        let at = |second: u32| Time::ZERO + second * SECOND;
+        let mut heartbeats = Heartbeats::new(at(0), SECOND, 4 * SECOND);
+        heartbeats.watch(at(0), &BTreeSet::from([OsdId(1)]));
+        for second in 0..=5 {
+            let is_reported = !heartbeats.round(at(second)).expect("due").silent.is_empty();
+            assert_eq!((heartbeats.has_silent_peer(at(second)), is_reported), (second >= 3, second >= 5));
+        }
+        heartbeats.heard(at(5), OsdId(1), at(5));
+        assert!(!heartbeats.has_silent_peer(at(5)));
     }
 
     #[test]

@@ -101,7 +101,11 @@ pub(super) fn create_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arg
 
 pub(super) fn own_pending(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
     let key = view.state.pending_key(view.asker)?;
-    Ok(answer_json(&PendingKey::new(key.map(|key| key.to_base64().to_string()))))
+    let mut reply = PendingKey::new(key.map(|key| key.to_base64().to_string()));
+    // The migration to daemon keys waits only half a minute for each OSD.
+    let may_wait = view.asker.kind == EntityKind::Osd && view.state.requires_daemon_keys();
+    reply.poll_seconds = Some(view.map.idle_interval().as_secs()).filter(|seconds| may_wait && *seconds > 0);
+    Ok(answer_json(&reply))
 }
 
 pub(super) fn commit_pending(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {

@@ -19,7 +19,7 @@ use crate::{
         movement,
         planner::{self, Request},
         protection::{Record, conclude},
-        topology::{Hardware, hardware},
+        topology::{Hardware, hardware, survey},
         usage,
     },
 };
@@ -158,7 +158,8 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
 }
 
 pub(crate) fn topology(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
-    answer_value(&hardware(view)?.topology)
+    // An upgrade decides by this reply, so it is never that of an earlier survey.
+    answer_value(&survey(view)?.topology)
 }
 
 /// What the cluster will survive once all PGs are where a map puts them, and the S3 data has moved. The second

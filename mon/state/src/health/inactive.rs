@@ -12,6 +12,8 @@ use crate::planning::view::View;
 const POOLS_NAMED_MAX: usize = 10;
 /// Hosts that one line names.
 const HOSTS_NAMED_MAX: usize = 3;
+/// Inactive PGs that are placed. Placing all PGs of a large cluster would stall the leader for seconds.
+const PGS_PLACED_MAX: usize = 4096;
 /// The service behind each application tag of a pool.
 const SERVICES: [(&str, &str); 3] = [("rgw", "S3"), ("rbd", "block images"), ("cephfs", "file system")];
 
@@ -31,7 +33,9 @@ pub(crate) fn waiting_pools(view: &View<'_>, inactive: &[&PgStatistics], is_part
     let map = view.map.map();
     let mut placer = view.map.placer();
     let mut pools: BTreeMap<PoolId, Shortfall<'_>> = BTreeMap::new();
-    for row in inactive {
+    let stride = inactive.len().div_ceil(PGS_PLACED_MAX).max(1);
+    let is_partial = is_partial || stride > 1;
+    for row in inactive.iter().step_by(stride) {
         let Some(pool) = map.pools.get(&row.pg.pool).filter(|pool| row.pg.seed < pool.pg_num) else { continue };
         // The acting set in the statistics of a stale PG is out of date, so the map decides.
         let placement = placer.place(row.pg);

@@ -2,6 +2,8 @@
 //!
 //! Owns: that choice. Invariant: only what changes the replicated state is queued.
 
+use std::time::Duration;
+
 use auth::{CommandAccess, Service};
 use types::{EntityKind, EntityName, Epoch, Error, Result, Time, TimeReading};
 use wire::{CommandRequest, ControlReply, ControlRequest};
@@ -28,6 +30,9 @@ use crate::{
         rollbacks,
     },
 };
+
+/// A failed rack brings thousands of reports. In a large cluster, those of this time share one round and one epoch.
+const FAILURES_GATHERED_FOR: Duration = Duration::from_millis(100);
 
 /// What a request comes to without a plan.
 enum Verdict {
@@ -115,7 +120,11 @@ impl Leader {
             }
             ControlRequest::Failure(report) => {
                 failure::note_report(now, memory, map.map(), report);
-                self.attention = true;
+                if map.idle_interval().is_zero() {
+                    self.attention = true;
+                } else {
+                    self.next_tick = self.next_tick.min(now + FAILURES_GATHERED_FOR);
+                }
                 Ok(Verdict::Now(ControlReply::Done))
             }
             ControlRequest::ClusterListener(listener) => {

@@ -306,7 +306,7 @@ impl<'a> Round<'a> {
             });
         }
         if self.memory.health_next.is_none_or(|next| now >= next) {
-            self.memory.health_next = Some(changes::next_look(now));
+            self.memory.health_next = Some(changes::next_look(now).max(now + map.idle_scan_interval()));
             self.run_service("cluster file", |memory, draft| {
                 commands::cluster_file::plan_awaited(&View { now, asker, state, map, memory, settings }, draft)
             });

@@ -167,7 +167,8 @@ impl Draft {
     ///
     /// # Errors
     /// When the changes together do not make a map that may be published.
-    pub fn finish(self) -> Result<Entry> {
+    pub fn finish(mut self) -> Result<Entry> {
+        drop_interim_hierarchies(&mut self.changes);
         let map = if self.changes.is_empty() {
             MapStep::Keep
         } else {
@@ -185,6 +186,18 @@ impl Draft {
             log: self.log,
             forget_through: self.forget_through,
         })
+    }
+}
+
+/// Keeps only the last CRUSH map of a round of boots. Every daemon and client would decode each of the others.
+fn drop_interim_hierarchies(changes: &mut Vec<Change>) {
+    let is_crush = |change: &Change| matches!(change, Change::Crush(_));
+    let is_boot =
+        |change: &Change| matches!(change, Change::OsdCreate { .. } | Change::OsdUp { .. } | Change::OsdWeight { .. });
+    if changes.iter().all(|change| is_crush(change) || is_boot(change)) {
+        let last = changes.iter().rfind(|change| is_crush(change)).cloned();
+        changes.retain(is_boot);
+        changes.extend(last);
     }
 }
 

@@ -30,7 +30,7 @@ const PATIENCE_FIRST: u32 = 8;
 const PATIENCE_LAST: u32 = 2;
 /// An OSD that did not come back by itself for so long is like any other.
 const PATIENCE_ENDS_AFTER: Duration = Duration::from_secs(600);
-/// OSDs send a beacon every second.
+/// OSDs send a beacon every second, at least while they miss a peer.
 const ALIVE_WITHIN: Duration = Duration::from_millis(2500);
 /// The time between the first and the last report of a partition: a ping interval on each side.
 const BOTH_SIDES_REPORT_WITHIN: Duration = Duration::from_secs(2);
@@ -111,8 +111,12 @@ pub(crate) fn plan_failures(now: Time, settings: &Settings, memory: &mut Memory,
 ///
 /// The weakest OSD goes first and its own reports go with it, so one side stays up.
 fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut Draft) -> Result<()> {
+    if memory.failures.is_empty() {
+        return Ok(());
+    }
+    let beacon_interval = draft.map().idle_beacon_interval();
     let (mut live, others): (BTreeSet<OsdId>, BTreeSet<OsdId>) =
-        memory.failures.keys().copied().partition(|osd| may_be_cut_off(now, memory, *osd));
+        memory.failures.keys().copied().partition(|osd| may_be_cut_off(now, memory, beacon_interval, *osd));
     for target in others {
         let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
         plan_failed(now, memory, draft, target, dead, &why)?;
@@ -139,9 +143,13 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
 
 /// Whether the OSD still sends beacons, and neither its death nor its device explains the reports. A closed port may be a
 /// firewall.
-fn may_be_cut_off(now: Time, memory: &Memory, osd: OsdId) -> bool {
+///
+/// An idle OSD pauses for `beacon_interval`, until it misses a peer. A closed port is reported before that.
+fn may_be_cut_off(now: Time, memory: &Memory, beacon_interval: Duration, osd: OsdId) -> bool {
     let mut reports = memory.failures.get(&osd).into_iter().flat_map(BTreeMap::values);
-    memory.osds.get(&osd).is_some_and(|heard| heard.said.is_some() && now.since(heard.at) < ALIVE_WITHIN)
+    let is_sudden = reports.clone().any(|report| report.evidence == FailureEvidence::Closed);
+    let alive_within = if is_sudden { ALIVE_WITHIN + beacon_interval } else { ALIVE_WITHIN };
+    memory.osds.get(&osd).is_some_and(|heard| heard.said.is_some() && now.since(heard.at) < alive_within)
         && reports.all(|report| report.evidence != FailureEvidence::Refused)
         && !memory.symptoms.is_hung(now, osd)
 }
@@ -247,14 +255,14 @@ fn judge(now: Time, settings: &Settings, memory: &Memory, map: &ClusterMap, targ
 
 /// Marks down OSDs whose beacons stopped.
 fn plan_silent(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut Draft) -> Result<()> {
-    let mut silent = Vec::new();
+    let (mut silent, grace) = (Vec::new(), settings.osd_beacon_grace());
     for (id, state) in draft.map().osds.iter().filter(|(_, state)| state.up) {
         // A leader that just began, or an OSD that another leader let in, has a full grace from now.
         let heard = memory.osds.entry(*id).or_insert(Heard { at: now, nonce: state.nonce, said: None });
         if heard.nonce != state.nonce {
             *heard = Heard { at: now, nonce: state.nonce, said: None };
         }
-        let overdue = now.since(heard.at) >= settings.osd_beacon_grace();
+        let overdue = now.since(heard.at) >= grace;
         if overdue && !state.flags.contains(ClusterFlags::NODOWN) {
             silent.push(*id);
         }
@@ -262,7 +270,7 @@ fn plan_silent(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut 
     let map = draft.map();
     memory.osds.retain(|id, _| map.osds.get(id).is_some_and(|state| state.up));
     for osd in silent {
-        let seconds = settings.osd_beacon_grace().as_secs();
+        let seconds = grace.as_secs();
         plan_failed(now, memory, draft, osd, Death::Possible, &format!("no beacon for {seconds} s"))?;
     }
     Ok(())
@@ -270,7 +278,7 @@ fn plan_silent(now: Time, settings: &Settings, memory: &mut Memory, draft: &mut 
 
 /// Marks the OSDs down that have another history, since they cannot follow the map.
 pub(crate) fn plan_conflicts(now: Time, memory: &mut Memory, draft: &mut Draft) -> Result<()> {
-    memory.lineage.expire(now);
+    memory.lineage.expire(now, draft.map().idle_beacon_interval());
     let conflicts = memory.lineage.conflicts(now).map(|(osd, _)| osd);
     let up: Vec<OsdId> = conflicts.filter(|osd| draft.map().is_up(*osd)).collect();
     up.into_iter().try_for_each(|osd| plan_down(memory, draft, osd, Death::Possible, "it has another history"))

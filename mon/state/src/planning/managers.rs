@@ -19,7 +19,7 @@ use crate::model::{draft::Draft, entry::LogLevel, settings::Settings};
 const NAME_BYTES_MAX: usize = 64;
 /// How long the active manager may lack the reports of all primaries. OSDs report every 2 s.
 const CUT_OFF_GRACE: Duration = Duration::from_secs(15);
-/// An OSD counts as running for this long after a beacon. It sends one every second.
+/// An OSD counts as running for this long after its next beacon was due.
 const RUNNING_FOR: Duration = Duration::from_secs(4);
 
 /// The managers that no running primary reaches, as in the room that a network partition has put out of service.
@@ -101,7 +101,8 @@ fn has_reports(digest: &ClusterDigest) -> bool {
 
 /// Whether the primary of a listed PG sends beacons to the monitors.
 fn has_running_primary(now: Time, memory: &Memory, map: &PublishedMap, digest: &ClusterDigest) -> bool {
-    let is_running = |osd: OsdId| memory.osds.get(&osd).is_some_and(|heard| now.since(heard.at) <= RUNNING_FOR);
+    let running_for = RUNNING_FOR + map.idle_beacon_interval();
+    let is_running = |osd: OsdId| memory.osds.get(&osd).is_some_and(|heard| now.since(heard.at) <= running_for);
     let mut placer = map.placer();
     // The first test saves placing the PGs in every round of an outage.
     map.up_osds().any(|(osd, _)| is_running(osd))

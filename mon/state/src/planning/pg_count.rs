@@ -5,7 +5,10 @@
 //! 2. A PG that is not pending is counted as the last map and the last reports describe it.
 //! 3. One step does about [`WORK_PER_ROUND`] at most.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use map::{ClusterMap, Pool, PublishedMap};
 use protection::{Copies, Place, Tally, Topology};
@@ -59,11 +62,26 @@ pub(crate) fn has_same_layout(old: &ClusterMap, new: &ClusterMap) -> bool {
 
 /// The PGs that two maps may place differently. `None` if that can be any PG.
 pub(crate) fn remapped<'m>(old: &'m ClusterMap, new: &'m ClusterMap) -> Option<impl Iterator<Item = PgId>> {
+    (has_same_layout(old, new) && has_same_pgs(old, new)).then(|| changed_exceptions(old, new))
+}
+
+fn has_same_pgs(old: &ClusterMap, new: &ClusterMap) -> bool {
     let pgs = |pool: &Arc<Pool>| [pool.pg_num, pool.pgp_num];
-    let exceptions = changed(&old.pg_temp, &new.pg_temp)
+    old.pools.values().map(pgs).eq(new.pools.values().map(pgs))
+}
+
+fn changed_exceptions<'m>(old: &'m ClusterMap, new: &'m ClusterMap) -> impl Iterator<Item = PgId> {
+    changed(&old.pg_temp, &new.pg_temp)
         .chain(changed(&old.pg_upmap, &new.pg_upmap))
-        .chain(changed(&old.pg_upmap_items, &new.pg_upmap_items));
-    (has_same_layout(old, new) && old.pools.values().map(pgs).eq(new.pools.values().map(pgs))).then_some(exceptions)
+        .chain(changed(&old.pg_upmap_items, &new.pg_upmap_items))
+}
+
+/// The OSDs that went down, if nothing else has changed the layout or the number of PGs.
+fn only_failures(old: &ClusterMap, new: &ClusterMap) -> Option<BTreeSet<OsdId>> {
+    let failed: BTreeSet<OsdId> = old.up_osds().map(|(osd, _)| osd).filter(|osd| !new.is_up(*osd)).collect();
+    let mut expected = old.clone();
+    expected.osds.iter_mut().for_each(|(osd, state)| state.up &= !failed.contains(osd));
+    (has_same_layout(&expected, new) && has_same_pgs(old, new)).then_some(failed)
 }
 
 impl PgCount {
@@ -84,8 +102,11 @@ impl PgCount {
         if old.epoch != map.epoch {
             let pg_num = |map: &ClusterMap, pool| map.pools.get(&pool).map(|pool| pool.pg_num);
             self.pools.retain(|pool, _| pg_num(&old, *pool) == pg_num(map, *pool));
-            match remapped(&old, map) {
-                Some(pgs) => self.pending.extend(pgs),
+            match only_failures(&old, map) {
+                Some(failed) => {
+                    self.mark_pgs_on(&failed);
+                    self.pending.extend(changed_exceptions(&old, map));
+                }
                 None => self.pending.extend(map.pgs()),
             }
         }
@@ -96,6 +117,16 @@ impl PgCount {
             self.pending.dedup();
         }
         !self.pending.is_empty()
+    }
+
+    /// Marks the counted PGs that have or await a copy on one of these OSDs. That is much cheaper than placing all PGs.
+    fn mark_pgs_on(&mut self, osds: &BTreeSet<OsdId>) {
+        let is_affected = |copies: &Copies| copies.without(|osd| osds.contains(&osd)) != *copies;
+        for (pool, count) in self.pools.iter().filter(|_| !osds.is_empty()) {
+            let all = count.chunks.iter().flat_map(|chunk| chunk.iter()).zip(0..);
+            let affected = all.filter(|(counted, _)| counted.iter().flatten().any(is_affected));
+            self.pending.extend(affected.map(|(_, seed)| PgId { pool: *pool, seed }));
+        }
     }
 
     /// Counts some pending PGs, and returns whether none is left.

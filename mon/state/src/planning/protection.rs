@@ -9,7 +9,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
@@ -118,6 +118,25 @@ pub(crate) fn conclude(map: &PublishedMap, pool: &Pool, tally: &Tally, levels: &
     survival
 }
 
+/// The last survey, and what it describes.
+#[derive(Debug, Clone)]
+struct Surveyed {
+    at: Time,
+    sequence: u64,
+    epoch: Epoch,
+    quorum: BTreeSet<MonId>,
+    hardware: Arc<Hardware>,
+}
+
+impl Surveyed {
+    /// In a large cluster the hosts' reports arrive all the time, so for some seconds only a new map or quorum counts.
+    fn is_recent(&self, view: &View<'_>) -> bool {
+        self.epoch == view.map.epoch()
+            && self.quorum == view.memory.quorum.members
+            && view.now.since(self.at) < view.map.idle_scan_interval()
+    }
+}
+
 /// The leader's memory of this service.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Assessor {
@@ -125,9 +144,10 @@ pub(crate) struct Assessor {
     placed: Option<(Arc<PublishedMap>, (Time, Epoch))>,
     /// Since when that map's layout holds.
     layout_since: Time,
-    /// The last survey, with the state's sequence number and the quorum that it describes.
-    surveyed: Option<(u64, BTreeSet<MonId>, Arc<Hardware>)>,
+    surveyed: Option<Surveyed>,
     count: Option<Arc<PgCount>>,
+    /// The digest and the epoch that the count has last followed, and whether that digest lists all unhealthy PGs.
+    followed: Option<(Weak<ClusterDigest>, Epoch, bool)>,
     /// Whether the last round has left PGs to be counted.
     is_counting: bool,
     assessment: Option<Arc<Assessment>>,
@@ -140,10 +160,11 @@ impl Assessor {
     /// The hardware, from the last survey if nothing has changed since.
     pub fn hardware(&self, view: &View<'_>) -> Result<Arc<Hardware>> {
         match &self.surveyed {
-            Some((sequence, quorum, hardware))
-                if *sequence == view.state.sequence() && *quorum == view.memory.quorum.members =>
+            Some(last)
+                if last.is_recent(view)
+                    || (last.sequence == view.state.sequence() && last.quorum == view.memory.quorum.members) =>
             {
-                Ok(Arc::clone(hardware))
+                Ok(Arc::clone(&last.hardware))
             }
             _ => survey(view).map(Arc::new),
         }
@@ -223,13 +244,25 @@ impl Assessor {
 
     fn assess(&mut self, view: &View<'_>, topology: &Topology) {
         let known = self.assessment.take();
-        self.is_counting = false;
+        let was_counting = std::mem::take(&mut self.is_counting);
         let Some((digest, (map, _))) = self.current_digest(view).zip(self.placed.as_ref()) else { return };
-        let Unhealthy { mut pgs, is_complete } = Unhealthy::of(view, digest);
-        pgs.extend(view.memory.digest_scope.iter().flat_map(|scope| &scope.outdated_pgs).map(|pg| (*pg, None)));
-        self.count.take_if(|count| !count.fits(topology));
+        let is_new_count = self.count.take_if(|count| !count.fits(topology)).is_some();
         let count = Arc::make_mut(self.count.get_or_insert_with(|| Arc::new(PgCount::new(map, topology))));
-        if !count.follow(map, pgs) && known.as_ref().is_some_and(|known| known.is_complete == is_complete) {
+        // A long count takes many rounds, which need not compare the same rows again.
+        let source = view.memory.digest.as_ref().map(|(_, digest)| Arc::downgrade(digest)).unwrap_or_default();
+        let continued = self.followed.take().filter(|(digest, epoch, _)| {
+            was_counting && !is_new_count && digest.ptr_eq(&source) && *epoch == map.epoch
+        });
+        let (has_pending, is_complete) = continued.map_or_else(
+            || {
+                let Unhealthy { mut pgs, is_complete } = Unhealthy::of(view, digest);
+                pgs.extend(view.memory.digest_scope.iter().flat_map(|scope| &scope.outdated_pgs).map(|pg| (*pg, None)));
+                (count.follow(map, pgs), is_complete)
+            },
+            |(.., is_complete)| (true, is_complete),
+        );
+        self.followed = Some((source, map.epoch, is_complete));
+        if !has_pending && known.as_ref().is_some_and(|known| known.is_complete == is_complete) {
             self.assessment = known;
         } else if count.step(topology) {
             let levels = topology.levels();
@@ -312,14 +345,23 @@ pub(crate) fn pool_shortfalls(
 /// Assesses the pools when that is due, and updates the stored goal.
 pub(crate) fn plan_protection(assessor: &mut Assessor, view: &View<'_>, draft: &mut Draft) -> Result<()> {
     if view.now < assessor.next {
-        if let Some((.., hardware)) = assessor.surveyed.clone().filter(|_| assessor.is_waiting()) {
+        if let Some(Surveyed { hardware, .. }) = assessor.surveyed.clone().filter(|_| assessor.is_waiting()) {
             assessor.assess(view, &hardware.topology);
         }
         return Ok(());
     }
     assessor.next = view.now + INTERVAL;
-    let hardware = Arc::new(survey(view)?);
-    assessor.surveyed = Some((view.state.sequence(), view.memory.quorum.members.clone(), Arc::clone(&hardware)));
+    let surveyed = match assessor.surveyed.take().filter(|last| last.is_recent(view)) {
+        Some(last) => last,
+        None => Surveyed {
+            at: view.now,
+            sequence: view.state.sequence(),
+            epoch: view.map.epoch(),
+            quorum: view.memory.quorum.members.clone(),
+            hardware: Arc::new(survey(view)?),
+        },
+    };
+    let hardware = Arc::clone(&assessor.surveyed.insert(surveyed).hardware);
     assessor.assess(view, &hardware.topology);
     // A command of this round may have set the goal.
     if !view.map.daemons_support(Release::FIFTH) || draft.planned_keys().contains_key(PROTECTION_KEY) {

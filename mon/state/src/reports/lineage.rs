@@ -23,7 +23,11 @@ struct Claim {
 
 /// The latest claim of each OSD.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Lineage(BTreeMap<OsdId, Claim>);
+pub(crate) struct Lineage {
+    claims: BTreeMap<OsdId, Claim>,
+    /// How much longer an agreement counts, because an idle OSD of a large cluster sends fewer beacons.
+    beacon_interval: Duration,
+}
 
 impl Lineage {
     /// Notes that an OSD has another history.
@@ -34,13 +38,13 @@ impl Lineage {
         if self.conflict_of(now, osd).is_none() {
             tracing::warn!("{conflict}");
         }
-        self.0.insert(osd, Claim { at: now, conflict: Some(conflict) });
+        self.claims.insert(osd, Claim { at: now, conflict: Some(conflict) });
     }
 
     /// Notes that an OSD's newest map is one of the monitors' own.
     pub fn note_agreement(&mut self, now: Time, osd: OsdId) {
         if osd.0 < limits::OSD_COUNT_MAX {
-            self.0.insert(osd, Claim { at: now, conflict: None });
+            self.claims.insert(osd, Claim { at: now, conflict: None });
         }
     }
 
@@ -55,23 +59,28 @@ impl Lineage {
     }
 
     /// Forgets the claims that were not repeated.
-    pub fn expire(&mut self, now: Time) {
-        self.0.retain(|_, claim| now.since(claim.at) < LIFETIME);
+    pub fn expire(&mut self, now: Time, beacon_interval: Duration) {
+        self.beacon_interval = beacon_interval;
+        self.claims.retain(|_, claim| now.since(claim.at) < LIFETIME + beacon_interval);
+    }
+
+    fn agrees(&self, now: Time, claim: &Claim) -> bool {
+        claim.conflict.is_none() && now.since(claim.at) < LIFETIME + self.beacon_interval
     }
 
     fn conflict_of(&self, now: Time, osd: OsdId) -> Option<&str> {
-        self.0.get(&osd).filter(|claim| now.since(claim.at) < LIFETIME)?.conflict.as_deref()
+        self.claims.get(&osd).filter(|claim| now.since(claim.at) < LIFETIME)?.conflict.as_deref()
     }
 
     /// The OSDs that have another history, each with the evidence.
     pub fn conflicts(&self, now: Time) -> impl Iterator<Item = (OsdId, &str)> {
-        let recent = self.0.iter().filter(move |(_, claim)| now.since(claim.at) < LIFETIME);
+        let recent = self.claims.iter().filter(move |(_, claim)| now.since(claim.at) < LIFETIME);
         recent.filter_map(|(osd, claim)| Some((*osd, claim.conflict.as_deref()?)))
     }
 
     /// Whether an OSD has recently presented the monitors' own history.
     pub fn is_confirmed(&self, now: Time) -> bool {
-        self.0.values().any(|claim| claim.conflict.is_none() && now.since(claim.at) < LIFETIME)
+        self.claims.values().any(|claim| self.agrees(now, claim))
     }
 
     /// Refuses an OSD that has another history.
@@ -84,8 +93,8 @@ impl Lineage {
     pub fn check_monitors(&self, now: Time, map: &ClusterMap) -> Result<()> {
         let Some((_, conflict)) = self.conflicts(now).next() else { return Ok(()) };
         let unknown = self.conflicts(now).filter(|(osd, _)| !map.osds.contains_key(osd)).count();
-        let agrees = |claim: &Claim| claim.conflict.is_none() && now.since(claim.at) < LIFETIME;
-        let confirming = map.osds.keys().filter(|osd| self.0.get(osd).is_some_and(agrees)).count();
+        let agrees = |claim: &Claim| self.agrees(now, claim);
+        let confirming = map.osds.keys().filter(|osd| self.claims.get(osd).is_some_and(agrees)).count();
         if 2 * confirming > map.osds.len() + unknown {
             return Ok(());
         }

@@ -1,6 +1,7 @@
 //! What `status`, `protection`, health and `ok-to-stop` say about managed hosts, from one directory to three hosts.
 
 mod cluster_file;
+mod large;
 mod planner;
 mod racks;
 mod two_hosts;

@@ -26,7 +26,7 @@ pub(super) struct Rig {
     pub held: bool,
     /// The release that requests are sent with.
     pub release: Option<Release>,
-    proposals: Vec<crate::Entry>,
+    pub proposals: Vec<crate::Entry>,
     pub answers: Vec<(Token, ControlReply)>,
     /// If set, it collects the map after each entry that changes the map.
     pub maps: Option<Vec<Arc<PublishedMap>>>,

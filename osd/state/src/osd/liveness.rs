@@ -1,7 +1,8 @@
 //! Heartbeats, failure reports, and what an OSD reports about its own device and links.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
+use map::PublishedMap;
 use osd_pg::{OpenOp, Pg, SessionId};
 use types::{BootNonce, OsdId, ShardedPgId, Time, simulation::SituationBug};
 use wire::{CommandId, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong, SubOp};
@@ -25,6 +26,18 @@ impl Osd {
         }
         self.pgs.note_slow_link(osd, moved);
         self.copies.note_slow_link(osd, moved);
+    }
+
+    /// How long the shell may omit beacons after one has arrived (decision 0816).
+    ///
+    /// It is zero while a peer is silent, because the monitors then tell a partition from a crash by the beacons. With a
+    /// cluster network, only the beacons show that the public network works.
+    #[doc(hidden)]
+    pub fn idle_beacon_interval(&self, now: Time) -> Duration {
+        let is_calm = |map: &&Arc<PublishedMap>| {
+            map.cluster_address(self.config.whoami).is_none() && !self.heartbeats.has_silent_peer(now)
+        };
+        self.gate.newest().filter(is_calm).map(|map| map.idle_beacon_interval()).unwrap_or_default()
     }
 
     /// How long an operation has taken beyond its round trip to the other OSDs, which no throttle can shorten.
