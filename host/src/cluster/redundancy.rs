@@ -40,27 +40,6 @@ pub(crate) async fn fit_new_cluster(folder: &mut Folder, admin: &Cluster, osds: 
         .map(drop)
 }
 
-/// Gives the pools that commands have created during a server's first start the size and the failure domain of a later
-/// pool. Before the OSDs were there, they got three replicas on different hosts, and would never become active.
-pub(crate) async fn fit_early_pools(admin: &Cluster) -> Result<()> {
-    let map = admin.refresh_map().await.context("get the cluster map")?;
-    let size = configured_size(&map).unwrap_or(FULL_SIZE);
-    for pool in map.pools.values().filter(|pool| pool.crush_rule == HOST_RULE) {
-        let mut changes = Vec::new();
-        if pool.size == FULL_SIZE && size < FULL_SIZE {
-            changes.push(format!("size {size} --yes-i-really-mean-it"));
-        }
-        if map.osds.len() > 1 {
-            changes.extend(["osd", "auto"].map(|domain| format!("failure_domain {domain}")));
-        }
-        for change in changes {
-            let words: Vec<&str> = ["osd", "pool", "set", &pool.name].into_iter().chain(change.split(' ')).collect();
-            admin.command_line(&words, Vec::new()).await.with_context(|| format!("run `{}`", words.join(" ")))?;
-        }
-    }
-    Ok(())
-}
-
 /// Has the monitors raise the pools that have the lowered size, one replica at a time, as far as the OSDs allow.
 /// Returns whether new replicas are still being written, which can take hours.
 pub(crate) async fn raise(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<bool> {

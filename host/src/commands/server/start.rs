@@ -25,10 +25,9 @@ use super::{
 };
 use crate::{
     agent::duties::lock_agent,
-    cluster::redundancy::fit_early_pools,
     commands::addresses::check_not_a_clone,
     daemons::{
-        launch::{Launcher, Progress, READY_TIMEOUT},
+        launch::{Launcher, Progress},
         osds::{Locations, locate_all, report_missing},
         stop::{clear_stopped, running_daemons, stop_selected},
     },
@@ -43,9 +42,7 @@ use crate::{
         bootstrap::FIRST_MONITOR,
         sequence::{Quorum, is_only_monitor, start_monitors, start_osds},
     },
-    system::{
-        devices::Survey, memory::HostMemory, monitor_commands::connect, process::RunningProcess, space::check_room,
-    },
+    system::{devices::Survey, memory::HostMemory, process::RunningProcess, space::check_room},
 };
 
 const CHANGED: &str = "the directories have changed during the start; check the mounts, and start again";
@@ -123,7 +120,6 @@ pub(super) async fn start_storage(directory: &Path, options: &ServerOptions, pro
         launcher.say(&format!("warning: {error}"));
     }
     let step = next_step(&observed, options)?.filter(|_| directories.main == directory).context(CHANGED)?;
-    let is_new = step == Step::Open { creates: true } && directories.empty().count() + 1 == directories.all().count();
     let folder = match step {
         Step::Open { creates: true } => create(directory, options, &mut launcher)?,
         Step::Open { creates: false } => when_unlocked(directory, || Folder::open(directory)).await?,
@@ -137,11 +133,7 @@ pub(super) async fn start_storage(directory: &Path, options: &ServerOptions, pro
     let (stuck, locations, holds) = Default::default();
     let mut start = Start { options, launcher, folder, directories, observed, stuck, locations, holds };
     let outcome = start.run().await;
-    start.holds.stop(&start.folder).await.and(outcome)?;
-    if is_new && is_only_monitor(&start.folder) {
-        fit_early_pools(&connect(&start.folder.config(), READY_TIMEOUT).await?).await?;
-    }
-    Ok(())
+    start.holds.stop(&start.folder).await.and(outcome)
 }
 
 /// A start that has opened `ika.toml`.

@@ -20,7 +20,7 @@ use super::movement::GROUPS_MAX;
 use crate::model::{
     draft::{Draft, preview},
     entry::LogLevel,
-    hierarchy::{ancestors, contains_osd, device_of, from_crush},
+    hierarchy::{contains_osd, device_of, from_crush},
     spread::Spread,
 };
 
@@ -99,7 +99,7 @@ fn bring_one_back(
     })
 }
 
-/// Lets only the new OSDs get data, if the draft boots OSDs for the first time below a rack or another such bucket.
+/// Lets only the new OSDs get data, if the draft boots OSDs for the first time in a cluster of several hosts.
 /// CRUSH alone would also move data between the old ones.
 pub(crate) fn plan_new_osds(draft: &mut Draft) -> Result<()> {
     let (base, map) = (Arc::clone(draft.base()), draft.map());
@@ -108,7 +108,9 @@ pub(crate) fn plan_new_osds(draft: &mut Draft) -> Result<()> {
     }
     let booted = map.osds.iter().filter(|(osd, state)| state.up && !base.is_up(**osd)).map(|(osd, _)| *osd);
     let arriving: BTreeSet<OsdId> = booted.filter(|osd| !contains_osd(&base.crush, *osd)).collect();
-    if !arriving.iter().any(|osd| ancestors(&map.crush, *osd).len() > 2) {
+    let has_other_host =
+        |osd: &OsdId| map.osds.values().any(|other| !other.host.is_empty() && other.host != map.osds[osd].host);
+    if map.pools.is_empty() || !arriving.iter().any(has_other_host) {
         return Ok(());
     }
     // All other changes of the round keep their effect.

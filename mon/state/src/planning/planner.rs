@@ -4,13 +4,15 @@
 //! [`plan`] is the only entry point. The leader calls it in each round, and commands pass their [`Request`] to it.
 //!
 //! Invariants
-//! 1. Each step sees the current goal and sizes. A step without a command needs a round that has changed nothing else.
+//! 1. Each step sees the current goal and sizes. A step without a command needs a round that has changed nothing else,
+//!    except for the one that goes with an OSD's first boot.
 //! 2. Each step is one log entry. An election loses only timers.
 //! 3. No new replica or weight is planned that would make an OSD nearly full.
 //! 4. The balancer and a change of `pg_num` delay no replica and no weight.
 
 mod domains;
 mod erasure;
+mod first_osds;
 mod goal;
 mod layout;
 mod reduction;
@@ -25,7 +27,7 @@ use protection::{Goal, Growth, REDUCED_SIZE_KEY, Reduction};
 use types::{Error, OsdId, Result, Time};
 
 use self::domains::PossibleSince;
-use super::{movement, view::View};
+use super::{movement, pins, view::View};
 use crate::model::{
     draft::{Draft, preview},
     state::reserved::PROTECTION_KEY,
@@ -63,15 +65,19 @@ pub(crate) struct Step {
 /// Adds the next change of sizes, rules or weights to the draft. The caller must discard it after an error.
 pub(crate) fn plan(view: &View<'_>, draft: &mut Draft, request: Request<'_>) -> Result<Step> {
     let is_outdated = [PROTECTION_KEY, REDUCED_SIZE_KEY].iter().any(|key| draft.planned_keys().contains_key(*key));
-    let mut step = Step::default();
+    let (mut step, is_command) = (Step::default(), !matches!(request, Request::Round(_)));
     match request {
         Request::Round(planner) if draft.is_empty() => planner.take_due_step(view, draft)?,
-        Request::Round(_) => {}
+        Request::Round(_) => first_osds::fit_pools(view, draft)?,
         _ if is_outdated => return Err(Error::retry("the protection is being changed; repeat the command")),
         Request::Goal { stated, is_erasure } => step.lines = goal::set_goal(view, draft, stated, is_erasure)?,
         Request::Grow { size } => step.growth = Some(replicas::grow(view, draft, size)?),
         Request::Shrink { size } => step.reduction = reduction::shrink(view, draft, size)?,
         Request::Drain(osds) => step.reduction = reduction::drain(view, draft, osds)?,
+    }
+    if is_command {
+        // The reply describes the draft, so the pins that a new rule forbids must be gone before the round ends.
+        pins::plan_broken_upmaps(draft)?;
     }
     Ok(step)
 }

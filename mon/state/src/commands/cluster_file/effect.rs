@@ -134,8 +134,12 @@ impl Effect {
             0 => "no data".to_owned(),
             _ => format!("{}; the minimum is {}", volume(self.moved), volume(self.minimum)),
         };
-        let later = if awaits_hosts { "; each host that joins later then receives its share" } else { "" };
-        let mut rows = vec![("moves", moves + later)];
+        let mut rows = vec![("moves", moves)];
+        if awaits_hosts {
+            let later = "each host that joins later then receives its share; there is no figure for that, because the file \
+                         does not give the sizes of disks";
+            rows.push(("moves", later.to_owned()));
+        }
         rows.extend(self.fullest.iter().map(|Fill { osd, permille }| {
             let answer = if self.fits { "yes" } else { "NO" };
             ("fits", format!("{answer}; the fullest OSD that gains data, osd.{osd}, ends at {} %", permille / 10))

@@ -15,7 +15,11 @@ use crate::{
 };
 
 /// Gives pools a failure domain that the monitors may change again. Returns the names of those that had another.
-fn assign(draft: &mut Draft, pools: impl IntoIterator<Item = PoolId>, domain: Domain) -> Result<Vec<String>> {
+pub(super) fn assign(
+    draft: &mut Draft,
+    pools: impl IntoIterator<Item = PoolId>,
+    domain: Domain,
+) -> Result<Vec<String>> {
     let mut names = Vec::new();
     for id in pools {
         let rule = provide_rule(draft, domain)?;

@@ -179,8 +179,12 @@ fn a_drain_lowers_the_size_in_one_step_if_the_goal_allows_it_and_the_data_fits()
     fleet.send_beacons();
     let (epoch, expected) = (fleet.rig.map().epoch.0, json!({ "former_size": 3, "size": 1, "pools": [1] }));
     assert_eq!(fleet.json(&format!("{drain} --preview")), expected);
+    fleet.rig.maps = Some(Vec::new());
     assert_eq!(fleet.json(drain), expected);
-    assert_eq!((fleet.rig.map().epoch.0, fleet.held(OsdId(4))), (epoch + 1, 2 * GIB));
+    // A later epoch drops the pins that have become needless.
+    let first = fleet.rig.maps.take().unwrap().into_iter().find(|map| map.epoch.0 == epoch + 1).unwrap();
+    assert!(first.pgs().all(|pg| first.place(pg).up == [Some(OsdId(4))]));
+    assert_eq!(fleet.held(OsdId(4)), 2 * GIB);
     assert_eq!(fleet.after_two_steps(), "1 1 replicated_osd");
 }
 
@@ -409,4 +413,23 @@ fn a_pool_with_nosizechange_gets_no_replica_and_delays_no_other_pool() {
     fleet.add_host("b", &[1], 100 * GIB);
     assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
     assert_eq!(fleet.layout("fixed"), "1 1 replicated_rule");
+}
+
+#[test]
+fn a_pool_from_before_the_first_osds_becomes_like_a_later_one() {
+    for disks in [&[1][..], &[1, 1], &[1, 1, 1]] {
+        let mut fleet = Fleet::new(&[1]);
+        fleet.run("osd pool create early 8");
+        fleet.run("osd pool create by_host 8");
+        fleet.run("osd pool set by_host failure_domain host");
+        if disks.len() < 3 {
+            fleet.run(&format!("config set global osd_pool_default_size {}", disks.len()));
+            fleet.run(&format!("config-key set host-planner/reduced_pool_size {}", disks.len()));
+        }
+        fleet.rig.store(records::MANAGED_CLUSTER.pattern, "1");
+        fleet.add_host("a", disks, 100 * GIB);
+        fleet.run("osd pool create late 8");
+        assert_eq!(fleet.layout("early"), fleet.layout("late"), "{disks:?}");
+        assert_eq!(fleet.layout("by_host"), "3 2 replicated_rule", "{disks:?}");
+    }
 }

@@ -196,6 +196,20 @@ fn new_hosts_receive_their_share_from_all_and_nothing_else_moves() {
 }
 
 #[test]
+fn without_racks_only_a_new_host_receives_data_too() {
+    let mut fleet = hosts(3);
+    for host in 3..9 {
+        let before = members(&fleet, "p");
+        fleet.add_host(&format!("h{host}"), &[1, 1], 100 * GIB);
+        let after = members(&fleet, "p");
+        let receivers: Vec<&OsdId> = after.iter().zip(&before).flat_map(|(new, old)| new.difference(old)).collect();
+        assert!(receivers.iter().all(|osd| osd.0 / 2 == host), "h{host}: {receivers:?}");
+        let percent = 100 * receivers.len() / (3 * before.len() / (host as usize + 1));
+        assert!((60..=115).contains(&percent), "h{host}: {percent} % of the minimum");
+    }
+}
+
+#[test]
 fn a_replacement_osd_cancels_the_moves_that_the_removal_has_begun() {
     let mut fleet = hosts(6);
     (0..6).for_each(|host| drop(fleet.run(&format!("osd crush move h{host} rack=r{} root=default", host / 2))));
