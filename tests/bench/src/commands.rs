@@ -137,7 +137,7 @@ static COMMANDS: [Command; 26] = [
     command("control-plane", "",
         Run::Alone(|options| Runtime::new()?.block_on(control_plane::run(options.parse_arguments()?))),
         "Measure three monitors and a manager with stand-ins for many OSDs: when idle, and when a rack fails")
-        .with("[HOSTS] [SECONDS] [PACE]").in_process(),
+        .with("[HOSTS] [SECONDS]").in_process(),
     command("map-changes", "rounds osds", Run::Alone(map_changes::run),
         "Measure the time to apply map increments, by the number of OSDs").three_rounds(5).in_process(),
     command("placement", "", Run::Alone(|_| placement::run().and_then(|()| following::run())),
