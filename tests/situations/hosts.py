@@ -11,6 +11,7 @@ import signal
 import struct
 import subprocess
 import sys
+import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
@@ -184,14 +185,35 @@ class Network:
             system("ip", "rule", "del", *rule)
 
     @contextlib.contextmanager
-    def limited(self, hosts: list[Host], rate: str) -> Iterator[None]:
+    def limited(self, hosts: list[Host], rate: str, burst: str = "32k") -> Iterator[None]:
         """Gives both directions of each host's link this rate, and a queue of 50 ms."""
         ends = [end for host in hosts for end in ((host.prefix, "eth0"), ([], host.name))]
         for prefix, device in ends:
-            system(*prefix, *f"tc qdisc add dev {device} root tbf rate {rate} burst 32k latency 50ms".split())
+            system(*prefix, *f"tc qdisc add dev {device} root tbf rate {rate} burst {burst} latency 50ms".split())
         yield
         for prefix, device in ends:
             system(*prefix, "tc", "qdisc", "del", "dev", device, "root")
+
+    @contextlib.contextmanager
+    def delayed(self, hosts: list[Host], round_trip: float) -> Iterator[None]:
+        """Adds this many seconds to each round trip between the hosts. The harness's own packets are not delayed."""
+        program = self._root / "delay"
+        system("cc", "-O", Path(__file__).with_name("delay.c"), "-o", program)
+        with subprocess.Popen([program, "delay", str(round(round_trip * 1e6 / 2))], stdout=subprocess.PIPE) as relay:
+            try:
+                if not (relay.stdout and relay.stdout.readline()):
+                    raise RuntimeError("cannot create the device that delays packets")
+                system("ip", "link", "set", "delay", "up", "txqueuelen", 10000)
+                system("sysctl", "-q", "net.ipv4.conf.all.rp_filter=0", "net.ipv4.conf.delay.rp_filter=0")
+                system("ip", "route", "add", "default", "dev", "delay", "table", 1)
+                for host in hosts:
+                    system("ip", "rule", "add", "iif", host.name, "table", 1)
+                yield
+                for host in hosts:
+                    system("ip", "rule", "del", "iif", host.name, "table", 1)
+                time.sleep(round_trip)
+            finally:
+                relay.kill()
 
     @contextlib.contextmanager
     def dropping(self, host: Host, packets: str, peers: list[Host]) -> Iterator[None]:

@@ -9,7 +9,7 @@ use crate::{
     options::Options,
     pauses, placement, quality, recovery, scaling,
     suite::{self, Suite},
-    tree,
+    three_hosts, tree,
     workloads::{self as table, CEPH, DISKS},
 };
 
@@ -73,7 +73,7 @@ const TIMED: &str = "seconds rounds quick compare";
 const SUSTAINED: &str = "seconds rounds quick compare sustained-mib";
 
 #[rustfmt::skip]
-static COMMANDS: [Command; 26] = [
+static COMMANDS: [Command; 27] = [
     command("all", "seconds rounds quick compare unencrypted keys files image-mib sustained-mib",
         Run::Suites(&[
             table::CLUSTER, table::SERVER, table::ERASURE_HOST, table::NETWORK, table::GROWTH,
@@ -102,6 +102,9 @@ static COMMANDS: [Command; 26] = [
         "Count the wake-ups, the CPU time and the writes of `ika server` without requests, beside MinIO").three_rounds(30),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),
         "Measure S3 on one server from another network namespace, with a round trip of 1 ms (needs root)"),
+    command("three-hosts", "rounds compare", Run::Alone(three_hosts::run),
+        "Measure S3 on three hosts with links of 1 Gbit/s and 100 Mbit/s, beside Ceph, MinIO and Garage (needs root)")
+        .three_rounds(5),
     command("s3", TIMED, Run::Suites(&[table::GATEWAY]),
         "Measure S3 on three OSDs, beside PEER_ENDPOINT_URL, PEER_ACCESS_KEY_ID, PEER_SECRET_ACCESS_KEY, PEER_NAME \
          and PEER_PROCESSES"),

@@ -41,6 +41,7 @@ mod scaling;
 mod setups;
 mod suite;
 mod system;
+mod three_hosts;
 mod traffic;
 mod tree;
 mod workloads;

@@ -55,6 +55,22 @@ fn an_old_server_keeps_its_data_and_its_costs() -> Result<()> {
     Ok(())
 }
 
+#[test]
+#[ignore = "takes ten minutes: ./dev test --long"]
+fn operations_keep_their_round_trips_and_their_bytes_between_hosts() -> Result<()> {
+    if !can_mount() {
+        return Ok(());
+    }
+    let tools = Tools::new()?;
+    let [Some(_), Some(_)] = [Tool::PythonRados, Tool::PythonRbd].map(|tool| tools.find(tool)) else { return Ok(()) };
+    let mut harness = Command::new("/usr/bin/python3");
+    harness.args(["-B", "-m", "situations.distance.laws", "--program"]).arg(tests_daemons::program()?);
+    let status = harness.arg("--libraries").arg(directory()?).current_dir(source("..")).status();
+    let status = status.context("start the harness")?;
+    ensure!(status.success(), "the harness failed ({status}); its table names the operation");
+    Ok(())
+}
+
 /// Runs the selected rows of `long_group` in the long form, or else all selected rows in the short form.
 fn run_harness(long_group: Option<&str>) -> Result<()> {
     if !can_mount() {

@@ -1,0 +1,155 @@
+"""Checks the round trips and the bytes between hosts of each operation. Needs root, /dev/fuse and /dev/net/tun.
+
+Three hosts hold three replicas. The S3 client is on the gateway's host, which has no primary, and the other clients
+have a host of their own. At a long delay, an operation's time divided by the delay counts its round trips in series.
+A busy machine can only raise that count, so the least of several attempts is compared with the limit.
+"""
+
+import argparse
+import os
+import re
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from ..checks import expect
+from ..client import Connection
+from ..hosts import ROUTER, Host, system
+from . import operations
+from .hosts import ThreeHosts
+from .namespaces import prepare_inside, run_isolated
+from .operations import ARCHIVED_FILES, ATTEMPTS_MAX, LARGE
+
+# With a longer one, every upload would outlast the second for which a gateway caches a bucket.
+ROUND_TRIP = 0.1
+ATTEMPTS_MIN = 3
+IDLE_SECONDS = 20
+# The most round trips in series, by client and operation.
+ROUND_TRIPS = {
+    "objects": {"write": 2, "read": 1},
+    "erasure": {"write": 2, "read": 1},
+    "images": {"read": 1, "write": 2, "first_write": 4, "read_hole": 1, "read_parent": 1, "first_write_of_clone": 7},
+    "buckets": {
+        **{"put_small": 2, "put_medium": 4, "overwrite_after_new_keys": 5, "overwrite": 3, "delete": 3},
+        **{"get_small": 1, "get_medium": 2, "get_after_pause": 2, "head": 1, "list_keys": 1, "copy_medium": 7},
+        **{"create_upload": 4, "first_part": 7, "next_part": 5, "complete_upload": 9},
+    },
+    "files": {
+        **{"make_directory": 3, "create": 5, "rename": 3, "unlink": 3, "append": 5, "overwrite": 2},
+        "untar": 17 * ARCHIVED_FILES,
+    },
+}
+# The most bytes that all hosts send for each byte of an object.
+BYTES = {"put_large": 3.2, "get_large": 0.05, "copy_large": 3.2}
+IDLE_BYTES_PER_SECOND = 14_000
+
+
+def start_clients(cluster: ThreeHosts, libraries: Path) -> dict[str, Connection]:
+    # With an affinity of zero, the OSD would not serve near reads either.
+    cluster.run("osd primary-affinity 0 0.001")
+    cluster.run("osd erasure-code-profile set two-and-one k=2 m=1 crush-failure-domain=host")
+    for name, kind in ("objects", "replicated"), ("erasure", "erasure two-and-one"), ("images", "replicated"):
+        cluster.run(f"osd pool create {name} 4 4 {kind} --autoscale_mode off")
+        cluster.run(f"osd pool application enable {name} rbd")
+    cluster.run("fs volume create files")
+    cluster.wait_until_clean()
+    far, mount_point = cluster.hosts["client"], cluster.root / "mount"
+    mount_point.mkdir()
+    cluster.serve("mount", [*far.prefix, *cluster.words(f"mount files {mount_point} --foreground")])
+    environment = {**os.environ, **cluster.json(f"compat env --lib-dir {libraries}")}
+    clients: dict[str, tuple[Host, type, object]] = {
+        "objects": (far, operations.Objects, "objects"),
+        "erasure": (far, operations.Objects, "erasure"),
+        "images": (far, operations.Images, "images"),
+        "buckets": (cluster.site, operations.Buckets, cluster.endpoint()),
+        "files": (far, operations.Files, mount_point),
+    }
+    return {
+        name: Connection(name, environment, kind, argument, python=[*host.prefix, sys.executable])
+        for name, (host, kind, argument) in clients.items()
+    }
+
+
+def holds(name: str, limit: float, measure: Callable[[int], float], attempts_max: int) -> bool:
+    costs: list[float] = []
+    while len(costs) < min(ATTEMPTS_MIN, attempts_max) or min(costs) > limit and len(costs) < attempts_max:
+        costs.append(measure(len(costs)))
+    print(f"| {name:<36} | {min(costs):8g} | {limit:8g} |{' FAILED' * (min(costs) > limit)}", flush=True)
+    return min(costs) <= limit
+
+
+def check(cluster: ThreeHosts, libraries: Path, attempts: int, only: str) -> bool:
+    hosts = list(cluster.hosts.values())
+    for host in hosts:
+        # Slow start, small buffers and a timeout when the delay begins would add round trips of TCP's own.
+        route = f"default via {ROUTER} dev eth0 onlink congctl cubic rto_min 2s initcwnd 8000 initrwnd 8000"
+        system(*host.prefix, "ip", "route", "change", *route.split())
+        buffers = [f"net.ipv4.tcp_{direction}mem=4096 16777216 33554432" for direction in "rw"]
+        system(*host.prefix, "sysctl", "-q", "net.ipv4.tcp_slow_start_after_idle=0", *buffers)
+    cluster.start()
+    sent = lambda: sum(host.sent_bytes() for host in hosts)
+
+    def idle_rate(number: int) -> float:
+        before = sent()
+        time.sleep(IDLE_SECONDS)
+        return (sent() - before) // IDLE_SECONDS // len(cluster.osd_hosts)
+
+    results: list[bool] = []
+
+    def apply_law(name: str, limit: float, measure: Callable[[int], float], attempts_max: int = attempts) -> None:
+        if re.search(only, name):
+            results.append(holds(name, limit, measure, attempts_max))
+
+    print(f"| {'Operation':<36} |     Cost |    Limit |")
+    apply_law("an idle host, bytes per second", IDLE_BYTES_PER_SECOND, idle_rate, 2)
+    clients = start_clients(cluster, libraries)
+    for name, share in BYTES.items():
+
+        def bytes_per_byte(number: int, name: str = name) -> float:
+            clients["buckets"].call("prepare", name, number)
+            before = sent()
+            clients["buckets"].call("run")
+            return round((sent() - before) / LARGE, 2)
+
+        apply_law(f"buckets: {name}, bytes per byte", share, bytes_per_byte)
+    boots = cluster.boots()
+    with cluster.network.delayed(hosts, ROUND_TRIP):
+        for kind, limits in ROUND_TRIPS.items():
+            for name, limit in limits.items():
+
+                def round_trips(number: int, client: Connection = clients[kind], name: str = name) -> float:
+                    client.call("prepare", name, number)
+                    return int(client.call("run") / ROUND_TRIP)
+
+                apply_law(f"{kind}: {name}", limit, round_trips)
+    expect(cluster.boots() == boots, "an OSD went down")
+    expect(results, f"no operation matches `{only}`")
+    return all(results)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser("situations.distance.laws", description=__doc__)
+    parser.add_argument("--program", type=Path, required=True, help="Test this `ika`")
+    parser.add_argument("--libraries", type=Path, help="Use the C libraries here, and not in `lib` beside the program")
+    parser.add_argument(
+        "--attempts",
+        type=int,
+        default=ATTEMPTS_MAX,
+        choices=range(1, ATTEMPTS_MAX + 1),
+        metavar="COUNT",
+        help=f"Try an operation that exceeds its limit this often, at most {ATTEMPTS_MAX} times",
+    )
+    parser.add_argument("--only", default="", metavar="PATTERN", help="Check only the operations that match")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    arguments = parser.parse_args()
+    if not arguments.inside:
+        return run_isolated(parser.prog)
+    prepare_inside()
+    program = arguments.program.resolve()
+    libraries = (arguments.libraries or program.with_name("lib")).resolve()
+    return int(not check(ThreeHosts(program, arguments.inside), libraries, arguments.attempts, arguments.only))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
