@@ -1,4 +1,4 @@
-//! Migrations from a scripted source with one object, or with a few that were written hours apart.
+//! Migrations from a scripted source with one object, or with a few that were written at different times.
 
 use std::sync::{
     Arc, Mutex,
@@ -24,7 +24,8 @@ struct Source {
     has_versioning: AtomicBool,
     /// The bucket is at another endpoint.
     redirects: bool,
-    /// In place of the one object: empty objects, each named after the hour at which it was written.
+    /// In place of the one object: empty objects, each named after the time at which it was written. The name is an
+    /// hour, and may go on with two digits of seconds and a suffix.
     hours: Mutex<Option<&'static str>>,
     /// A key marker, and the objects that the source has from the first listing of all keys after that marker on.
     change: Mutex<Option<(&'static str, &'static str)>>,
@@ -59,10 +60,11 @@ impl Source {
                    </Buckets></ListAllMyBucketsResult>"
                 .to_owned(),
             "/data" if hours.is_some() && has("versions") => {
-                let version = |key| {
+                let version = |key: &str| {
+                    let (hour, second) = (&key[..1], key.get(1..3).unwrap_or("00"));
                     format!(
                         "<Version><Key>{key}</Key><IsLatest>true</IsLatest><Size>0</Size><ETag>{etag}</ETag>\
-                         <LastModified>2020-01-01T0{key}:00:00.000Z</LastModified></Version>"
+                         <LastModified>2020-01-01T0{hour}:00:{second}.000Z</LastModified></Version>"
                     )
                 };
                 let mut listed = keys().filter(|key| key.starts_with(prefix) && *key > marker).map(version);
@@ -215,4 +217,17 @@ async fn a_migration_follows_deletions_but_keeps_what_a_reverted_source_has_lost
     }
     assert_eq!(pass("2 7").await, (0, 0, 0));
     assert_eq!(pass("7").await, (0, 1, 0));
+}
+
+#[tokio::test]
+async fn a_migration_keeps_lost_versions_that_were_written_within_seconds_of_the_surviving_ones() {
+    let (site, server) = (S3Site::start().await, Arc::new(Source::default()));
+    let pass = passes(&site, &server).await;
+    assert_eq!(pass("1 200 201a 201b").await, (4, 0, 0));
+    assert_eq!(pass("1 201a 201b").await, (0, 1, 0));
+    // The lost version has the same time as the surviving one.
+    assert_eq!(pass("1 201a").await, (0, 0, 1));
+    assert_eq!(pass("1 201a 301 302 303").await, (3, 0, 1));
+    // One of the lost uploads began before the surviving one. The object of the first hour was deleted.
+    assert_eq!(pass("201a 302").await, (0, 1, 3));
 }

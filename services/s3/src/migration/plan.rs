@@ -6,8 +6,6 @@ use s3_store::objects::{Version, VersionId};
 
 use super::listing::{Listed, NULL};
 
-/// How far the clocks of a source's servers may differ.
-pub(super) const CLOCK_SKEW_MS_MAX: u64 = 60_000;
 const OLDER_THAN_COPY: &str = "the source's object is older than its copy, so the source may have returned to an earlier \
                                state; to take the source's object, delete the copy";
 
@@ -55,7 +53,8 @@ pub(super) fn plan<'a>(history: &'a [Listed], stored: &'a [Version]) -> Vec<Step
                 _ => Step::Keep(listed, version),
             },
             Some(_) if listed.id != NULL => Step::Refuse(listed, "the version with this id has other content here"),
-            Some(version) if listed.modified_ms + CLOCK_SKEW_MS_MAX < version.modified_ms => {
+            // A source whose servers have different clocks looks the same, but the copy may be the only one.
+            Some(version) if listed.modified_ms < version.modified_ms && listed.etag != version.etag => {
                 Step::Refuse(listed, OLDER_THAN_COPY)
             }
             None if listed.id == NULL && has_own_null => Step::Refuse(listed, "a client has written the key here"),
@@ -125,7 +124,8 @@ mod tests {
                 let gone = usize::try_from(below(40)).unwrap();
                 history = history.into_iter().enumerate().filter(|(at, _)| *at != gone).map(|(_, kept)| kept).collect();
                 history.retain(|listed| listed.id != id);
-                let modified_ms = 1 + number / 4 + below(3);
+                // An older null version is refused.
+                let modified_ms = 1 + number / 4 + if id == NULL { 1 } else { below(3) };
                 history.push(Listed { id, etag: number.to_string(), modified_ms, ..Listed::default() });
                 if below(3) == 0 {
                     stored = pass(&history, &stored, || below(3) > 0);
@@ -144,8 +144,10 @@ mod tests {
         let listed =
             |etag: &str, modified_ms| Listed { id: NULL.into(), etag: etag.into(), modified_ms, ..Listed::default() };
         let stored = [stored_as(&listed("newer", 100_000), 0)];
-        assert!(matches!(plan(&[listed("older", 39_999)], &stored)[..], [Step::Refuse(_, OLDER_THAN_COPY)]));
-        assert!(matches!(plan(&[listed("skewed", 40_000)], &stored)[..], [Step::Copy { .. }]));
+        assert!(matches!(plan(&[listed("older", 99_999)], &stored)[..], [Step::Refuse(_, OLDER_THAN_COPY)]));
+        for harmless in [listed("newer", 99_999), listed("in the same second", 100_000)] {
+            assert!(matches!(plan(&[harmless], &stored)[..], [Step::Copy { .. }]));
+        }
     }
 
     #[test]

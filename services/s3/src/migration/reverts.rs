@@ -21,12 +21,15 @@ use super::{
     Outcome, Run, SourceBucket,
     listing::{Keys, Listed, NULL, SourceKeys, StoredKeys},
     omission,
-    plan::{CLOCK_SKEW_MS_MAX, Step, is_copy, plan},
+    plan::{Step, is_copy, plan},
     versions::Silent,
 };
 use crate::import::source::Remote;
 
-const RETAINED: &str = "the source lacks it and every later version, so the source may have returned to an earlier state; \
+/// How much older than the newest surviving version a lost one can look. A version can have the time at which its upload
+/// began, and the clocks of a source's servers differ.
+const DISORDER_MS_MAX: u64 = 60_000;
+const RETAINED: &str = "the source lacks it and the newest versions, so the source may have returned to an earlier state; \
                         the copy stays, so delete it if the version was deleted on purpose";
 
 /// A version that the source has listed. While the source has it, the source has lost no older version.
@@ -99,19 +102,29 @@ pub(super) struct Removals {
     pub horizon: Horizon,
 }
 
-async fn newest_copy(store: &Store) -> Outcome<Option<(String, Version)>> {
-    let (mut stored, mut newest) = (StoredKeys::new(Some(store)), None::<(String, Version)>);
+struct NewestCopy {
+    key: String,
+    copy: Version,
+    /// Another copy has the same time, and may be the later one.
+    is_tied: bool,
+}
+
+async fn newest_copy(store: &Store) -> Outcome<Option<NewestCopy>> {
+    let (mut stored, mut newest) = (StoredKeys::new(Some(store)), None::<NewestCopy>);
     while let Some(key) = stored.peek().await?.map(str::to_owned) {
         for copy in stored.take(&key).await?.into_iter().filter(is_copy) {
-            if newest.as_ref().is_none_or(|(_, newest)| newest.modified_ms < copy.modified_ms) {
-                newest = Some((key.clone(), copy));
+            match &mut newest {
+                Some(newest) if newest.copy.modified_ms >= copy.modified_ms => {
+                    newest.is_tied |= newest.copy.modified_ms == copy.modified_ms;
+                }
+                _ => newest = Some(NewestCopy { key: key.clone(), copy, is_tied: false }),
             }
         }
     }
     Ok(newest)
 }
 
-async fn find_original(source: &SourceBucket, (key, copy): (String, Version)) -> Outcome<Option<Evidence>> {
+async fn find_original(source: &SourceBucket, NewestCopy { key, copy, .. }: NewestCopy) -> Outcome<Option<Evidence>> {
     let (history, stored) = (SourceKeys::history(&source.remote, &key).await?, [copy]);
     Ok(plan(&history, &stored).into_iter().find_map(|step| match step {
         Step::Keep(listed, _) => Some(Evidence { key: key.clone(), listed: listed.clone() }),
@@ -124,7 +137,7 @@ fn joined(known: Option<Retained>, new: Retained) -> Retained {
     Retained { first_ms: known.first_ms.min(new.first_ms), last_ms: known.last_ms.max(new.last_ms) }
 }
 
-/// The newest copy that the source still has, and the times of the missing ones after it if they exceed a clock's error.
+/// The newest copy that the source still has, and the times of the copies to keep if a missing one is no older.
 async fn compare(source: &SourceBucket, store: &Store) -> Outcome<(Option<Evidence>, Option<Retained>)> {
     let (mut keys, mut survivor, mut missing) = (Keys::new(&source.remote, Some(store), None), None, None);
     while let Some(((key, history, stored), rest)) = keys.next().await? {
@@ -140,11 +153,11 @@ async fn compare(source: &SourceBucket, store: &Store) -> Outcome<(Option<Eviden
         keys = rest;
     }
     // The bucket may have been empty at the time of the snapshot.
-    let Some(first_ms) = survivor.as_ref().map(|survivor| survivor.listed.modified_ms) else {
+    let Some(survivor_ms) = survivor.as_ref().map(|survivor| survivor.listed.modified_ms) else {
         return Ok((None, missing));
     };
-    let lost = missing.map(|missing| Retained { first_ms, ..missing });
-    Ok((survivor, lost.filter(|lost| lost.last_ms > lost.first_ms + CLOCK_SKEW_MS_MAX)))
+    let lost = missing.filter(|missing| missing.last_ms >= survivor_ms);
+    Ok((survivor, lost.map(|lost| Retained { first_ms: survivor_ms.saturating_sub(DISORDER_MS_MAX), ..lost })))
 }
 
 impl Removals {
@@ -152,6 +165,7 @@ impl Removals {
     pub async fn examine(run: &Run<'_>, source: &SourceBucket, store: &Store) -> Outcome<Self> {
         let known = store.bucket.decoded(RETAINED_SETTING)?;
         let (survivor, lost) = match newest_copy(store).await? {
+            Some(newest) if newest.is_tied => compare(source, store).await?,
             Some(newest) => match find_original(source, newest).await? {
                 None => compare(source, store).await?,
                 survivor => (survivor, None),
@@ -181,7 +195,7 @@ impl Removals {
         }
         // The source may have returned during this pass.
         match &self.survivor {
-            Some(survivor) if copy.modified_ms <= survivor.listed.modified_ms + CLOCK_SKEW_MS_MAX => {
+            Some(survivor) if copy.modified_ms < survivor.listed.modified_ms => {
                 Ok(survivor.is_on(&source.remote).await?)
             }
             _ => Ok(false),
