@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use crate::{
     freeze::{FREEZE_MAX, FreezeGuard},
+    listener::Probe,
     request_health::RequestHealth,
 };
 
@@ -33,10 +34,9 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    /// An export that belongs to no [`Exports`].
-    pub fn unshared(image: Image) -> Self {
-        // The kernel never repeats a request of a mapped device through another server while this one lives.
-        let guard = FreezeGuard::new(&image, Duration::MAX);
+    /// The export of a mapped device with this socket. It belongs to no [`Exports`].
+    pub fn of_device(image: Image, socket: Probe) -> Self {
+        let guard = FreezeGuard::of_device(&image, socket);
         Self { health: RequestHealth::start(&image), guard, image, open_token: watch::channel(()).1 }
     }
 }

@@ -3,9 +3,10 @@
 //! A server that owns the image's exclusive lock is safe, because the next writer fences it. Any other server would take
 //! the lock when it resumes, and overwrite newer data. So it first checks whether another client has used the image.
 //!
-//! The check looks for another holder of the lock, and for a changed header. After either, the server closes each
-//! connection from before the freeze that sends a change. The check misses the writes of a client that already shared
-//! the image. A mapped device has no such check.
+//! The check looks for another holder of the exclusive or the shared lock, and for a changed header. After either, the
+//! server closes each connection from before the freeze that sends a change.
+//!
+//! A mapped device needs no such check. The kernel gives up only by closing the socket, which shows at once.
 
 use std::{
     convert::Infallible,
@@ -19,6 +20,8 @@ use std::{
 
 use block::{Image, OpenOptions};
 use telemetry::clock::boot_clock_now;
+
+use crate::listener::Probe;
 
 /// A server that has not run for this long was frozen. Linux gives up on a request after 30 s.
 pub(crate) const FREEZE_MAX: Duration = Duration::from_secs(15);
@@ -72,12 +75,23 @@ pub(crate) struct FreezeGuard {
     image: Image,
     state: Mutex<State>,
     checking: tokio::sync::Mutex<()>,
+    /// The socket of a mapped device.
+    device: Option<Probe>,
 }
 
 impl FreezeGuard {
     pub fn new(image: &Image, freeze_max: Duration) -> Self {
         let state = State { freeze_max, last: Seen::of(image), unchecked: None, superseded_at: None };
-        Self { image: image.clone(), state: Mutex::new(state), checking: tokio::sync::Mutex::default() }
+        Self { image: image.clone(), state: Mutex::new(state), checking: tokio::sync::Mutex::default(), device: None }
+    }
+
+    /// A guard that stops the changes once the kernel has closed this socket.
+    pub fn of_device(image: &Image, socket: Probe) -> Self {
+        Self { device: Some(socket), ..Self::new(image, Duration::MAX) }
+    }
+
+    pub fn is_of_device(&self) -> bool {
+        self.device.is_some()
     }
 
     /// Also records that the server runs.
@@ -97,7 +111,10 @@ impl FreezeGuard {
         let mut change = pin!(change);
         loop {
             let attempt = poll_fn(|context| {
-                let verdict = self.state().allows(opened);
+                let verdict = match &self.device {
+                    Some(socket) => Some(socket.error().is_none()),
+                    None => self.state().allows(opened),
+                };
                 match verdict {
                     Some(true) => change.as_mut().poll(context).map(|outcome| Some(Some(outcome))),
                     Some(false) => Poll::Ready(Some(None)),
@@ -126,8 +143,10 @@ impl FreezeGuard {
     /// Opens the image again, because a waiting change may hold the handle's own locks.
     async fn was_used_since(&self, revision: u64) -> client::Result<bool> {
         let current = Image::open(self.image.cluster(), self.image.spec(), &OpenOptions::read_only()).await?;
-        let owner = current.lock_owner().await?;
-        let was_used = current.revision() != revision || owner.is_some_and(|it| it.client != self.image.client_id());
+        // A holder of the shared lock writes without a change of the header.
+        let mut holders = current.shared_lock_holders().await?;
+        holders.extend(current.lock_owner().await?.map(|owner| owner.client));
+        let was_used = current.revision() != revision || holders.iter().any(|it| *it != self.image.client_id());
         current.close().await.map(|()| was_used)
     }
 
@@ -157,5 +176,30 @@ fn a_freeze_without_the_lock_needs_a_check_which_concerns_only_older_connections
     for (opened, now, expected) in [(15, 135, false), (16, 135, true), (15, 136, true)] {
         let state = State { superseded_at: Some(at(16)), ..resumed(now, [true; 2]) };
         assert_eq!(state.allows(at(opened)), Some(expected));
+    }
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_write_from_before_a_freeze_does_not_follow_that_of_a_client_that_shares_the_image() {
+    for has_other_writer in [true, false] {
+        let disk = crate::two_writers::TwoWriters::start(true).await;
+        disk.served.write(0, "0".into()).await.unwrap();
+        if has_other_writer {
+            disk.other.write(0, "0".into()).await.unwrap();
+        }
+        // This also reads the header, which the writes below do not change.
+        assert!(disk.served.lock_owner().await.unwrap().is_none());
+        assert_eq!(disk.served.shared_lock_holders().await.unwrap().len(), 1 + usize::from(has_other_writer));
+        let guard = FreezeGuard::new(&disk.served, FREEZE_MAX);
+        let opened = guard.now();
+        if has_other_writer {
+            disk.other.write(0, "2".into()).await.unwrap();
+        }
+        // The server has not run for that long.
+        guard.state().last.at -= FREEZE_MAX + TICK;
+        let late = guard.run(opened, disk.served.write(0, "1".into())).await;
+        let expected = if has_other_writer { (None, "2".into()) } else { (Some(Ok(())), "1".into()) };
+        assert_eq!((late, disk.other.read(0, 1).await.unwrap()), expected);
     }
 }

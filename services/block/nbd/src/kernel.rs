@@ -9,6 +9,7 @@
 
 mod mapping;
 mod netlink;
+mod requests;
 mod server;
 
 pub use mapping::{Mapping, RUN_DIRECTORY};

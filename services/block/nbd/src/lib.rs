@@ -19,6 +19,8 @@ mod request_health;
 mod server;
 mod tls;
 mod transmission;
+#[cfg(test)]
+mod two_writers;
 pub mod untrusted;
 
 pub use listener::{Listener, PORT_DEFAULT};

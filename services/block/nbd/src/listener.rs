@@ -31,6 +31,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A second descriptor of a connection's socket. It notices a dead client behind requests that have not been read.
+#[derive(Debug)]
 pub(crate) struct Probe(Socket);
 
 impl Probe {
@@ -42,11 +43,16 @@ impl Probe {
     pub async fn broken(&self) -> io::Error {
         loop {
             platform::pause(PROBE_INTERVAL).await;
-            match self.0.send_with_flags(&[], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT) {
-                Err(error) if !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => return error,
-                _ => {}
+            if let Some(error) = self.error() {
+                return error;
             }
         }
+    }
+
+    /// Why nothing can be sent to the client any more, if that is so.
+    pub fn error(&self) -> Option<io::Error> {
+        let error = self.0.send_with_flags(&[], libc::MSG_NOSIGNAL | libc::MSG_DONTWAIT).err();
+        error.filter(|error| !matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted))
     }
 }
 

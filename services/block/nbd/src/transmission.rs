@@ -52,7 +52,9 @@ pub(crate) async fn serve(
         let replies = replies;
         tokio::select! {
             end = receive(reader, &export, agreement, &budget, metrics, (&replies, &outdated), &mut requests) => end,
-            () = outdated.notified() => Err(io::Error::other("the image was used while this server was frozen")),
+            () = outdated.notified() => {
+                Err(probe.error().unwrap_or_else(|| io::Error::other("the image was used while this server was frozen")))
+            }
             error = probe.broken() => Err(error),
             () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
             _ = stop => Ok(()),
@@ -72,7 +74,7 @@ pub(crate) async fn serve(
     sent.and(received)
 }
 
-/// Starts requests until the client sends `NBD_CMD_DISC`. Any other end is an error.
+/// Starts requests until the client sends `NBD_CMD_DISC` and waits for the replies. Any other end is an error.
 async fn receive(
     reader: impl AsyncRead + Unpin,
     export: &Arc<Export>,
@@ -89,7 +91,8 @@ async fn receive(
         reader.read_exact(&mut header).await?;
         let mut request = Request::decode(&header).map_err(io::Error::other)?;
         if request.is_disconnect() {
-            return Ok(());
+            // The kernel fails the unanswered requests of a mapped device, and does not wait for them.
+            return if export.guard.is_of_device() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) };
         }
         // Connections share the open image, and this one's client may never flush.
         has_flushed |= request.is_flush();

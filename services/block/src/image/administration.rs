@@ -145,6 +145,12 @@ impl Image {
         Ok(lock.map(|lock| LockOwner { client: lock.client, since_ms: lock.since_ms }))
     }
 
+    /// The clients that hold the shared lock of an image without the feature `exclusive-lock`.
+    pub async fn shared_lock_holders(&self) -> Result<Vec<ClientId>> {
+        self.session.check_open()?;
+        self.session.location.sharers().await
+    }
+
     /// Whether this handle owns the lock, as far as it knows.
     pub fn is_lock_owner(&self) -> bool {
         locked(&self.session.ownership).is_exclusive_owner()

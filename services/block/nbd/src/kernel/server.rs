@@ -8,7 +8,6 @@ use std::{
     io::{self, ErrorKind, Write},
     mem::MaybeUninit,
     os::{fd::AsFd, unix::net::UnixStream},
-    sync::Arc,
     time::Duration,
 };
 
@@ -20,9 +19,7 @@ use socket2::SockRef;
 use super::{
     mapping::{Description, Mapping, RUN_DIRECTORY, failed},
     netlink::{Driver, Link},
-};
-use crate::{
-    connection::Connection, exports::Export, listener::Probe, memory::SharedBudget, request::Agreement, transmission,
+    requests,
 };
 
 /// A killed predecessor releases its lock file and its socket some time after the signal.
@@ -91,31 +88,8 @@ impl DeviceServer {
     /// The failure of the socket, or of closing the image.
     pub async fn run(self, stop: impl Future<Output = ()>) -> Result<()> {
         let Self { image, mapping, driver, socket, lock_file } = self;
-        let probe = Probe::of(&socket).map_err(failed("duplicate the socket"))?;
-        let stream = socket.set_nonblocking(true).and_then(|()| tokio::net::UnixStream::from_std(socket));
-        let stream = Box::new(stream.map_err(failed("register the socket"))?);
-        // The size changes, so the image alone checks the ranges.
-        let is_read_only = mapping.is_read_only();
-        let agreement =
-            Agreement { size: u64::MAX, is_read_only, has_structured_replies: false, has_block_status: false };
-        let connection = Connection { stream, export: Arc::new(Export::unshared(image.clone())), agreement };
         let (stopping, stopped) = tokio::sync::oneshot::channel::<()>();
-        let serve_and_close = async {
-            let served = transmission::serve(connection, probe, &SharedBudget::new(0), &Arc::default(), stopped).await;
-            image.close().await?;
-            match served {
-                // The kernel closes the socket without waiting for replies when the device is unmapped.
-                Err(error)
-                    if matches!(
-                        error.kind(),
-                        ErrorKind::BrokenPipe | ErrorKind::ConnectionReset | ErrorKind::UnexpectedEof
-                    ) =>
-                {
-                    Ok(())
-                }
-                served => served.map_err(failed("serve the device")),
-            }
-        };
+        let serve_and_close = requests::serve(&image, socket, mapping.is_read_only(), stopped);
         let give_up = async {
             stop.await;
             drop(stopping);
