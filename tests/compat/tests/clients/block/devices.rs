@@ -91,6 +91,13 @@ async fn every_kind_of_device_follows_a_resize_and_proxmox_grows_a_disk_in_use()
 
 #[tokio::test]
 #[ignore = "boots an emulated machine"]
+async fn a_write_that_an_unmap_has_failed_takes_no_effect_later() -> Result<()> {
+    let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
+    run_in_guest(&guest, &Site::start().await?, include_str!("late_writes.sh")).await
+}
+
+#[tokio::test]
+#[ignore = "boots an emulated machine"]
 async fn ext4_on_a_mapped_image_survives_restarts_of_its_server() -> Result<()> {
     let Some(guest) = Guest::find(&Tools::new()?) else { return Ok(()) };
     let site = Site::start().await?;
