@@ -10,7 +10,7 @@ use std::{
 use anyhow::{Context, Result};
 use client::{Cluster, Config};
 use futures::future::BoxFuture;
-use map::{ClusterMap, ConfigOption, ConfigSubject, Mapping, ReportPacer};
+use map::{ClusterMap, ConfigOption, ConfigSubject, Mapping, PublishedMap, ReportPacer};
 use net::{
     ClientAccess, Identity, Service, ServiceTickets,
     control::{ControlClient, ControlHandler, ControlPeer, ControlServer},
@@ -259,6 +259,8 @@ async fn beat(
     let mut mapping: Option<Mapping> = None;
     // When and for which epoch the published figures were computed, and their scope.
     let (mut computed, mut scope) = (None, wire::DigestScope::default());
+    let plain_beacon = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest: None };
+    let mut rest_until = boot_clock_now();
     loop {
         let followed = mapping.as_ref().map(|mapping| mapping.map().epoch());
         let is_news = |map: &ClusterMap| is_active(map) != active || followed.is_some_and(|epoch| epoch != map.epoch);
@@ -274,9 +276,16 @@ async fn beat(
         active = is_active(&map);
         let mut digest = None;
         if active {
-            let mapping = mapping.get_or_insert_with(|| Mapping::of(&map));
-            if !Arc::ptr_eq(mapping.map(), &map) {
-                mapping.follow(&map);
+            let mapping = match mapping.take_if(|mapping| Arc::ptr_eq(mapping.map(), &map)) {
+                Some(current) => mapping.insert(current),
+                None => {
+                    let next = with_beacons(control, &plain_beacon, follow_map(mapping.take(), &map)).await;
+                    mapping.insert(next)
+                }
+            };
+            if boot_clock_now() < rest_until {
+                send_beacon(control, plain_beacon.clone()).await;
+                continue;
             }
             if !(lock(&manager.collector).follow(mapping) || is_due || followed.is_none()) {
                 continue;
@@ -296,10 +305,18 @@ async fn beat(
                 MessageReply::try_from(control.send(&message.into(), ANSWER_DEADLINE).await?)
             };
             let has_gate = map.daemons_support(Release::SEVENTH);
-            match if has_gate { updates.send(&figures, &scope, call).await } else { Err(wire::unknown_message()) } {
+            let sending = async {
+                if has_gate { updates.send(&figures, &scope, call).await } else { Err(wire::unknown_message()) }
+            };
+            let computing_time = boot_clock_now().since(now);
+            match with_beacons(control, &plain_beacon, sending).await {
                 Ok(()) => board.acknowledged_digests.increment(),
                 Err(error) if wire::is_unknown_message(&error) => digest = Some(Box::new(shortened(&figures.digest))),
                 Err(error) => tracing::info!(%error, "cannot send the PG statistics to the monitors"),
+            }
+            // With very many PGs that are not clean, one digest after the other would leave no time for their reports.
+            if !map.idle_interval().is_zero() && computing_time > BEACON_INTERVAL / 2 {
+                rest_until = boot_clock_now() + computing_time.min(ANSWER_DEADLINE);
             }
         } else {
             (mapping, computed) = (None, None);
@@ -308,12 +325,43 @@ async fn beat(
         }
         let has_digest = digest.is_some();
         let request = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest };
-        match control.call(request, ANSWER_DEADLINE).await {
-            Ok(ControlReply::Done) if has_digest => board.acknowledged_digests.increment(),
-            Ok(_) => {}
-            Err(error) => tracing::info!(%error, "cannot send the beacon to any monitor"),
+        if send_beacon(control, request).await && has_digest {
+            board.acknowledged_digests.increment();
         }
     }
+}
+
+/// Returns whether the monitors have accepted the beacon.
+async fn send_beacon(control: &ControlClient, beacon: ControlRequest) -> bool {
+    let reply = control.call(beacon, ANSWER_DEADLINE).await;
+    let reply = reply.inspect_err(|error| tracing::info!(%error, "cannot send the beacon to any monitor"));
+    matches!(reply, Ok(ControlReply::Done))
+}
+
+/// Sends beacons for as long as `work` takes. The first digest of a large cluster can take longer than the monitors wait
+/// for a beacon, and each successor would be replaced in the same way.
+async fn with_beacons<T>(control: &ControlClient, beacon: &ControlRequest, work: impl Future<Output = T>) -> T {
+    let beacons = async {
+        loop {
+            platform::pause(BEACON_INTERVAL).await;
+            send_beacon(control, beacon.clone()).await;
+        }
+    };
+    tokio::select! {
+        outcome = work => outcome,
+        never = beacons => never,
+    }
+}
+
+/// Places the PGs by `map`, off the thread that receives reports.
+async fn follow_map(mapping: Option<Mapping>, map: &Arc<PublishedMap>) -> Mapping {
+    let map = Arc::clone(map);
+    let placing = tokio::task::spawn_blocking(move || {
+        let mut mapping = mapping.unwrap_or_else(|| Mapping::of(&map));
+        mapping.follow(&map);
+        mapping
+    });
+    placing.await.expect("placing PGs does not panic, and the runtime outlives this future")
 }
 
 /// Sends the monitors the space of the PGs while this manager is active.
