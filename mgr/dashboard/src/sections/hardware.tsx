@@ -65,6 +65,8 @@ function Box({ part, view }: { part: Part; view: View }): JSX.Element {
   const isOpen = view.isOpen(part);
   const shown = isOpen ? part.children.filter(view.isShown) : [];
   const [disks, boxes] = [shown.filter(({ osd }) => osd), shown.filter(({ osd }) => !osd)];
+  // A lost rack comes first, where it needs no scrolling. The sort is stable, so the healthy parts keep their order.
+  boxes.sort((one, other) => other.totals.down - one.totals.down);
   return (
     <div class={`part ${part.kind === "host" ? "host" : ""}`} data-part={part.name} aria-current={part === view.selected || undefined}>
       <div class="part-head">

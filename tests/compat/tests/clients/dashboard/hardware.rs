@@ -54,6 +54,8 @@ async fn check_a_thousand_osds(browser: &Browser) -> Result<()> {
     // Only the two racks with a problem are unfolded.
     has_disks(browser, 200).await?;
     has_text(browser, &head("h-34"), "down").await?;
+    let first = "['.part .part .part', '.host'].map((part) => document.querySelector(part).dataset.part).join()";
+    ensure!(browser.value(first).await? == "rack-3,h-34", "the parts with disks that are down do not come first");
     click(browser, &format!("{} a", head("rack-3"))).await?;
     has_text(browser, "#prediction", "The redundancy of").await?;
     ensure!(browser.value("window.asked").await? == "targets=rack-3");
