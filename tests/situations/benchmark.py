@@ -10,17 +10,16 @@ import random
 import shlex
 import subprocess
 import sys
-import tempfile
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from .__main__ import FIRST_PROCESS, NAMESPACES
 from .checks import percentile, until
 from .client import Connection
 from .disk_server import Fault
 from .hosts import Disk, system
+from .namespaces import prepare_inside, run_isolated
 
 OSDS = 6
 DEVICE_BYTES = 4 << 30
@@ -115,7 +114,6 @@ def start_ceph(system_root: Path, root: Path, devices: list[Path]) -> tuple[list
 def measure(arguments: argparse.Namespace, root: Path) -> bool:
     """Whether both p99 of the last window are within twice their usual values."""
     system("ip", "link", "set", "lo", "up")
-    system("mount", "-t", "tmpfs", "run", "/run")
     devices = [root / f"disk{osd}.img" for osd in range(OSDS)]
     system("truncate", f"--size={DEVICE_BYTES}", *devices)
     disks = [Disk(device) for device in devices]
@@ -176,12 +174,8 @@ def main() -> int:
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.inside:
-        environment = {**os.environ, "PYTHONPATH": str(PACKAGES)}
-        with tempfile.TemporaryDirectory(prefix="ika-") as root:
-            again = [sys.executable, "-B", "-m", "situations.benchmark", *sys.argv[1:], f"--inside={root}"]
-            return subprocess.call([*NAMESPACES, *FIRST_PROCESS, *again], env=environment, start_new_session=True)
-    if os.getppid() != 1:
-        sys.exit("--inside is only for the harness's own namespaces")
+        return run_isolated(parser.prog)
+    prepare_inside()
     has_returned = measure(arguments, arguments.inside)
     print(f"The p99 is {'within' if has_returned else 'beyond'} twice its usual value.")
     return int(not has_returned)

@@ -18,6 +18,7 @@ mod figures;
 mod files;
 mod fio;
 mod following;
+mod harness;
 mod idle;
 mod link;
 mod load;

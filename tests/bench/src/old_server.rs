@@ -1,11 +1,9 @@
 //! `ika-bench old-server`: runs the harness that ages a server, and compares its rates with those of the new server.
 
-use std::process::Command;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::Parser;
 
-use crate::own_cluster::measured_program;
+use crate::harness;
 
 #[derive(Parser)]
 pub(crate) struct Arguments {
@@ -15,12 +13,5 @@ pub(crate) struct Arguments {
 }
 
 pub(crate) fn run(Arguments { scale }: Arguments) -> Result<()> {
-    let mut harness = Command::new("python3");
-    harness
-        .args(["-B", "-m", "situations.old_server", &format!("--scale={scale}"), "--program"])
-        .arg(measured_program()?);
-    let status =
-        harness.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/..")).status().context("start python3")?;
-    ensure!(status.success(), "the old server's harness ended with {status}");
-    Ok(())
+    harness::run("situations.old_server", &[&format!("--scale={scale}")])
 }

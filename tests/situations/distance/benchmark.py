@@ -16,7 +16,7 @@ from pathlib import Path
 from ..checks import expect, until
 from ..client import Connection
 from . import systems
-from .namespaces import prepare_inside, run_isolated
+from ..namespaces import prepare_inside, run_isolated
 from .s3 import Endpoint, S3Connection
 
 # The Mbit/s of each host's link in each direction, and the seconds of a round trip.

@@ -18,7 +18,7 @@ from ..client import Connection
 from ..hosts import ROUTER, Host, system
 from . import operations
 from .hosts import ThreeHosts
-from .namespaces import prepare_inside, run_isolated
+from ..namespaces import prepare_inside, run_isolated
 from .operations import ARCHIVED_FILES, ATTEMPTS_MAX, LARGE
 
 # With a longer one, every upload would outlast the second for which a gateway caches a bucket.

@@ -6,13 +6,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from ..__main__ import FIRST_PROCESS, NAMESPACES
-from ..hosts import system
+from .__main__ import FIRST_PROCESS, NAMESPACES
+from .hosts import system
 
 
 def run_isolated(module: str, *words: str) -> int:
     """Repeats the command line with `--inside DIRECTORY`. All its processes and mounts end with it."""
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[2])}
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).resolve().parents[1])}
     with tempfile.TemporaryDirectory(prefix="ika-") as root:
         again = [sys.executable, "-B", "-m", module, *sys.argv[1:], *words, f"--inside={root}"]
         return subprocess.call([*NAMESPACES, *FIRST_PROCESS, *again], env=environment, start_new_session=True)
