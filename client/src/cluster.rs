@@ -298,6 +298,12 @@ impl Cluster {
         self.shared.resets.clone()
     }
 
+    /// How many sessions with OSDs have broken since this connection was opened.
+    #[doc(hidden)]
+    pub fn broken_sessions(&self) -> u64 {
+        *self.shared.resets.borrow()
+    }
+
     /// For tests: while this connection is cut off, its requests run but their replies are lost. Afterwards it opens new
     /// sessions, and sends its open requests again.
     #[doc(hidden)]
