@@ -55,7 +55,7 @@ jobs:
       - run: ./dev package
       - run: ./dev image --output "target/packages/ika-image-$ARCHITECTURE.tar"
       - run: apt-get install --yes --no-install-recommends mmdebstrap iproute2 jq
-      - run: ../../deploy/test-artifacts ika_*.deb ika-libs_*.deb ika-*.tar.gz ika-image-*.tar
+      - run: ../../deploy/test-artifacts ika_*.deb ika-libs_*.deb ika-*.rpm ika-*.tar.gz ika-image-*.tar
         working-directory: target/packages
       - uses: actions/upload-artifact@v7
         with:
