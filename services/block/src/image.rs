@@ -475,6 +475,7 @@ impl Image {
             Cost::Exclusive(bytes) => (self.session.permit().await?, bytes),
         };
         self.throttle(Direction::Write, bytes).await?;
+        self.session.fence_silent_gateways().await?;
         let change = async move {
             let writer = Writer::shared(permit).await?.for_change(in_flight);
             writer.state.header.check_protection(writer.session().overrides_protection)?;

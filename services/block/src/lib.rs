@@ -30,6 +30,7 @@ mod defaults;
 mod diff;
 mod directory;
 mod features;
+mod gateways;
 mod groups;
 mod image;
 mod images;

@@ -20,6 +20,7 @@ use types::{
 use crate::{
     cache_options::CACHE,
     features::Disabled,
+    gateways::GATEWAY_PREFIX,
     object_map,
     options::PREFIX,
     outcomes::{repeat, resolve, shows},
@@ -37,6 +38,7 @@ pub(crate) struct StoredSettings {
     /// The metadata entries that set I/O limits and cache options.
     pub options: Vec<(String, String)>,
     pub disabled_features: Disabled,
+    pub gateways: Vec<ClientId>,
 }
 
 /// An image's pool, namespace and id.
@@ -109,13 +111,15 @@ impl Location {
             .read(0..rbd::HEADER_BYTES_MAX)
             .omap_get("", prefix, PAGE_KEYS)
             .omap_get("", format!("{}{PREFIX}{CACHE}", rbd::METADATA_PREFIX), PAGE_KEYS)
-            .omap_get_keys([rbd::DISABLED_FEATURES_KEY]);
+            .omap_get_keys([rbd::DISABLED_FEATURES_KEY])
+            .omap_get("", GATEWAY_PREFIX, PAGE_KEYS);
         let Some(reply) = if_exists(self.header().operate(read).await)? else { return Ok(None) };
         let [
             SubOpResult::Data(bytes),
             SubOpResult::Omap(limits),
             SubOpResult::Omap(cache),
             SubOpResult::Omap(features),
+            SubOpResult::Omap(gateways),
         ] = &reply.results[..]
         else {
             return Err(unexpected_reply());
@@ -131,7 +135,13 @@ impl Location {
             .collect();
         let disabled_features =
             features.entries.first().map(|(_, list)| decode_json(list)).transpose()?.unwrap_or_default();
-        Ok(Some((header, StoredSettings { options, disabled_features })))
+        let client_of = |key: &[u8]| {
+            let id = text(key.get(GATEWAY_PREFIX.len()..).unwrap_or_default());
+            let invalid = |_| Error::damaged(format!("invalid gateway `{id}` of the image: expected a client id"));
+            id.parse().map(ClientId).map_err(invalid)
+        };
+        let gateways = gateways.entries.iter().map(|(key, _)| client_of(key)).collect::<Result<_>>()?;
+        Ok(Some((header, StoredSettings { options, disabled_features, gateways })))
     }
 
     pub async fn read(&self) -> Result<(Header, StoredSettings)> {

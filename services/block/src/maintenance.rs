@@ -70,6 +70,7 @@ impl Job {
                 Task::Snapshot(name) => self.allocate_snapshot(&*session.refresh().await?, name).await?,
                 _ => None,
             };
+            session.fence_silent_gateways().await?;
             let mut writer = Writer::exclusive(permit, &reporter).await?;
             writer.state.header.check_protection(self.overrides_protection)?;
             // The writer is dropped before each announcement: a dead watcher must not stall this client's I/O.

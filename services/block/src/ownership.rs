@@ -35,6 +35,8 @@ pub(crate) struct Ownership {
     is_sharing: bool,
     /// Requests that wait for the exclusive lock.
     exclusive_requests: usize,
+    /// Whether this client owned the exclusive lock when it abandoned the image.
+    pub has_lost_lock: bool,
 }
 
 impl Ownership {
@@ -116,7 +118,11 @@ impl Session {
     }
 
     pub fn lock_event(self: &Arc<Self>, event: Event) {
-        let actions = locked(&self.ownership).machine.handle(event);
+        let actions = {
+            let mut ownership = locked(&self.ownership);
+            ownership.has_lost_lock |= matches!(event, Event::Abandon(_)) && ownership.is_exclusive_owner();
+            ownership.machine.handle(event)
+        };
         for action in actions {
             let (ticket, answer) = match action {
                 Action::Admit(ticket) => (ticket, Ok(Some(Permit(Arc::clone(self))))),

@@ -151,10 +151,17 @@ impl Session {
     /// Returns when the image has been removed or this client is fenced.
     async fn serve(self: &Arc<Self>, watch: &mut Option<Watch>, rewatched: &Notify) -> Error {
         loop {
-            while let Some(held) = watch
-                && let Ok(notification) = held.next().await
-            {
-                self.receive(notification);
+            if let Some(held) = watch {
+                let mut confirmations = held.confirmations();
+                loop {
+                    tokio::select! {
+                        notification = held.next() => match notification {
+                            Ok(notification) => self.receive(notification),
+                            Err(_) => break,
+                        },
+                        Ok(()) = confirmations.changed() => self.gateways.note_confirmation(),
+                    }
+                }
             }
             *watch = None;
             match self.location.header().watch_with_timeout(self.header_timeout).await {

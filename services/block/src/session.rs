@@ -7,7 +7,7 @@ use std::{
 };
 
 use client::{
-    Announcement, Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId,
+    Announcement, ClientId, Error, ErrorCode, ErrorKind, Pool, Result, SnapshotContext, SnapshotId,
     classes::rbd::{Change, Header, HeaderChange},
 };
 use tokio::{
@@ -21,6 +21,7 @@ use crate::{
     cache::WriteCache,
     cache_options,
     features::Disabled,
+    gateways::Gateways,
     location::{Location, check_not_lost},
     lock::Event,
     object_locks::ObjectLocks,
@@ -50,6 +51,8 @@ pub(crate) struct State {
     pub disabled_features: Disabled,
     /// Zero if writes are not cached.
     pub cache_bytes_max: u64,
+    /// The registered gateways, without this client.
+    pub other_gateways: Vec<ClientId>,
 }
 
 #[derive(Debug)]
@@ -75,6 +78,7 @@ pub(crate) struct Session {
     /// Valid while this client owns the lock.
     pub object_map: Mutex<ObjectMap>,
     pub object_locks: ObjectLocks,
+    pub gateways: Gateways,
     /// Shared by data changes, and held exclusively by changes of the size, the snapshot context or the parent.
     pub quiesce: Arc<RwLock<()>>,
     pub delegated: Mutex<Delegated>,
@@ -154,6 +158,11 @@ impl State {
                 throttle,
                 disabled_features: stored.disabled_features,
                 cache_bytes_max: cache_options::limit(requested, &pool_options, &stored.options),
+                other_gateways: stored
+                    .gateways
+                    .into_iter()
+                    .filter(|id| *id != location.cluster().client_id())
+                    .collect(),
             });
         }
     }
@@ -213,6 +222,7 @@ impl Session {
             ownership: Mutex::default(),
             object_map: Mutex::default(),
             object_locks: ObjectLocks::default(),
+            gateways: Gateways::new(header_timeout),
             quiesce: Arc::default(),
             delegated: Mutex::default(),
             in_flight: watch::Sender::default(),
@@ -355,14 +365,17 @@ impl Session {
     pub async fn close(self: Arc<Self>) -> Result<()> {
         self.set_ended(closed());
         self.flush().await;
-        let released = self.lock_request(Event::Close).await;
+        let released = match self.lock_request(Event::Close).await {
+            Ok(_) => self.unregister_gateway().await,
+            Err(error) => Err(error),
+        };
         self.stop_listening.send_replace(true);
         let mut listener = self.listener.lock().await;
         if let Some(listener) = listener.take() {
             listener.await.map_err(|error| Error::internal(format!("the image's listener failed: {error}")))?;
         }
         *locked(&self.delegated) = Delegated::default();
-        released.map(drop)
+        released
     }
 }
 

@@ -36,9 +36,9 @@ impl Location {
         list_omap(&self.header(), SHARER_PREFIX).await?.into_keys().map(parse).collect()
     }
 
-    /// Fences a holder of the shared lock and removes it.
+    /// Fences a client, stores the barrier, and removes the client from the holders of the shared lock.
     pub async fn evict(&self, client: ClientId) -> Result<()> {
-        tracing::warn!(image = self.image.id, %client, "fencing an unresponsive writer of a shared image");
+        tracing::warn!(image = self.image.id, %client, "fencing an unresponsive writer of the image");
         let barrier = self.cluster().blocklist(client).await?;
         self.change_sharing(&SharingChange::Evict { client, barrier }).await
     }

@@ -1,23 +1,22 @@
 //! Finds exports by name, and shares one open image among the connections to it.
 //!
 //! If the writes of clients that have gone still wait after `ORPHAN_TIMEOUT`, the server fences them and releases the
-//! image.
+//! image. If the server itself is frozen or cut off, the next writer fences it, because it is a registered gateway.
 
 use std::{
     collections::BTreeMap,
+    future::poll_fn,
+    pin::pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    task::Poll,
     time::Duration,
 };
 
 use block::{Image, ImageSpec, Images, OpenOptions};
-use client::{Cluster, Error, ErrorKind, Result};
+use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use tokio::sync::watch;
 
-use crate::{
-    freeze::{FREEZE_MAX, FreezeGuard},
-    listener::Probe,
-    request_health::RequestHealth,
-};
+use crate::{listener::Probe, request_health::RequestHealth};
 
 /// Time for the unacknowledged writes of clients that have gone to finish. They may be waiting for space.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,7 +26,8 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Export {
     pub image: Image,
     pub health: Arc<RequestHealth>,
-    pub guard: FreezeGuard,
+    /// The socket of a mapped device.
+    pub device: Option<Probe>,
 
     /// Held until the image is closed; see [`Exports::wait_until_closed`].
     open_token: watch::Receiver<()>,
@@ -36,8 +36,26 @@ pub(crate) struct Export {
 impl Export {
     /// The export of a mapped device with this socket. It belongs to no [`Exports`].
     pub fn of_device(image: Image, socket: Probe) -> Self {
-        let guard = FreezeGuard::of_device(&image, socket);
-        Self { health: RequestHealth::start(&image), guard, image, open_token: watch::channel(()).1 }
+        Self { health: RequestHealth::start(&image), device: Some(socket), image, open_token: watch::channel(()).1 }
+    }
+
+    /// Runs a change. `None` if the kernel has given the change up by closing the socket of the device.
+    pub async fn unless_unmapped<T>(&self, change: impl Future<Output = T>) -> Option<T> {
+        let mut change = pin!(change);
+        poll_fn(|context| match self.device.as_ref().and_then(Probe::error) {
+            Some(_) => Poll::Ready(None),
+            None => change.as_mut().poll(context).map(Some),
+        })
+        .await
+    }
+
+    /// Whether an error means that the server was fenced as a silent gateway. A client that still waits may then repeat
+    /// its requests on a new connection. It must not do so after a broken lock or a return to an earlier state.
+    pub fn is_superseded(&self, error: &Error) -> bool {
+        let image = &self.image;
+        error.code() == Some(ErrorCode::Blocklisted)
+            && self.device.is_none()
+            && !(image.is_lock_owner() || image.has_lost_lock() || image.cluster().has_other_history())
     }
 }
 
@@ -56,13 +74,15 @@ impl Drop for Export {
     }
 }
 
+/// The writable exports, by pool and image id.
+type Writable = BTreeMap<(String, String), Weak<Export>>;
+
 /// The exports of one server.
 #[derive(Debug)]
 pub(crate) struct Exports {
     cluster: Cluster,
     is_read_only: bool,
-    /// The writable exports, by pool and image id.
-    writable: Mutex<BTreeMap<(String, String), Weak<Export>>>,
+    writable: Mutex<Writable>,
     open_tokens: watch::Sender<()>,
 }
 
@@ -92,15 +112,18 @@ impl Exports {
             image = Image::open(&cluster, &spec, &OpenOptions::read_only()).await?;
         }
         let key = (spec.pool, image.id().to_owned());
-        let (health, guard) = (RequestHealth::start(&image), FreezeGuard::new(&image, FREEZE_MAX));
-        let export = Export { health, guard, image, open_token: self.open_tokens.subscribe() };
-        let export = Arc::new(export);
+        let (health, open_token) = (RequestHealth::start(&image), self.open_tokens.subscribe());
+        let export = Arc::new(Export { health, device: None, image, open_token });
         if export.image.is_read_only() {
             return Ok(export);
         }
+        if let Some(shared) = find_usable(&mut self.lock(), &key) {
+            return Ok(shared);
+        }
+        export.image.register_gateway().await?;
+        // Another connection may have opened the image meanwhile.
         let mut writable = self.lock();
-        writable.retain(|_, export| export.upgrade().is_some_and(|export| export.image.is_usable()));
-        if let Some(shared) = writable.get(&key).and_then(Weak::upgrade) {
+        if let Some(shared) = find_usable(&mut writable, &key) {
             return Ok(shared);
         }
         writable.insert(key, Arc::downgrade(&export));
@@ -136,9 +159,14 @@ impl Exports {
         self.open_tokens.closed().await;
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(String, String), Weak<Export>>> {
+    fn lock(&self) -> MutexGuard<'_, Writable> {
         self.writable.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn find_usable(writable: &mut Writable, key: &(String, String)) -> Option<Arc<Export>> {
+    writable.retain(|_, export| export.upgrade().is_some_and(|export| export.image.is_usable()));
+    writable.get(key).and_then(Weak::upgrade)
 }
 
 /// `None` for what the server's key may not read, or what was removed during the listing.

@@ -6,7 +6,6 @@
 
 mod connection;
 mod exports;
-mod freeze;
 pub mod kernel;
 mod listener;
 mod memory;

@@ -53,7 +53,7 @@ pub(crate) async fn serve(
         tokio::select! {
             end = receive(reader, &export, agreement, &budget, metrics, (&replies, &outdated), &mut requests) => end,
             () = outdated.notified() => {
-                Err(probe.error().unwrap_or_else(|| io::Error::other("the image was used while this server was frozen")))
+                Err(probe.error().unwrap_or_else(|| io::Error::other("another writer of the image has fenced this server")))
             }
             error = probe.broken() => Err(error),
             () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
@@ -64,10 +64,7 @@ pub(crate) async fn serve(
             export.image.order_changes();
         })
     };
-    let (received, sent) = tokio::select! {
-        ended = async { tokio::join!(receiving, send(writer, pending)) } => ended,
-        never = export.guard.tick() => match never {},
-    };
+    let (received, sent) = tokio::join!(receiving, send(writer, pending));
     requests.detach_all();
     // The export stays shared meanwhile, so that the reads and flushes of a new connection cover the cached writes.
     export.image.flush_cache().await.map_err(io::Error::other)?;
@@ -85,14 +82,14 @@ async fn receive(
     requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-    let (opened, mut has_flushed) = (export.guard.now(), false);
+    let mut has_flushed = false;
     loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
         let mut request = Request::decode(&header).map_err(io::Error::other)?;
         if request.is_disconnect() {
             // The kernel fails the unanswered requests of a mapped device, and does not wait for them.
-            return if export.guard.is_of_device() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) };
+            return if export.device.is_some() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) };
         }
         // Connections share the open image, and this one's client may never flush.
         has_flushed |= request.is_flush();
@@ -110,11 +107,12 @@ async fn receive(
             let result = match request.command(&agreement) {
                 Ok(command) => {
                     let work = pin!(execute_counted(&export, &request, command, payload, &metrics));
-                    if matches!(command, Command::Write | Command::Trim | Command::WriteZeroes { .. }) {
-                        let Some(result) = export.guard.run(opened, work).await else { return outdated.notify_one() };
-                        result
-                    } else {
-                        work.await
+                    let is_change = matches!(command, Command::Write | Command::Trim | Command::WriteZeroes { .. });
+                    let result = if is_change { export.unless_unmapped(work).await } else { Some(work.await) };
+                    match result {
+                        None => return outdated.notify_one(),
+                        Some(Err(error)) if export.is_superseded(&error) => return outdated.notify_one(),
+                        Some(result) => result.map_err(Failure::from),
                     }
                 }
                 Err(failure) => Err(failure),
@@ -157,7 +155,7 @@ async fn execute_counted(
     command: Command,
     payload: Bytes,
     metrics: &Metrics,
-) -> Result<Outcome, Failure> {
+) -> client::Result<Outcome> {
     let (begun, _running) = (boot_clock_now(), export.health.begin());
     let result = execute(export, request, command, payload).await;
     metrics.requests.with(command.name()).increment();
@@ -171,7 +169,7 @@ async fn execute_counted(
             tracing::warn!(image = %export.image.spec(), offset = request.offset, %error, "{} failed", command.name());
         }
     }
-    Ok(result?)
+    result
 }
 
 async fn execute(export: &Export, request: &Request, command: Command, payload: Bytes) -> client::Result<Outcome> {

@@ -151,6 +151,20 @@ impl Image {
         self.session.location.sharers().await
     }
 
+    /// Declares that this handle writes for clients that can move to another server, as an NBD server does.
+    ///
+    /// If the handle is silent for its [watch timeout](crate::OpenOptions::watch_timeout), the next client that changes
+    /// the image fences it, even if it does not own the lock. Its pending writes then cannot overwrite newer data.
+    pub async fn register_gateway(&self) -> Result<()> {
+        self.check_writable()?;
+        self.session.register_gateway().await
+    }
+
+    /// Whether this handle owned the exclusive lock when it became unusable.
+    pub fn has_lost_lock(&self) -> bool {
+        locked(&self.session.ownership).has_lost_lock
+    }
+
     /// Whether this handle owns the lock, as far as it knows.
     pub fn is_lock_owner(&self) -> bool {
         locked(&self.session.ownership).is_exclusive_owner()

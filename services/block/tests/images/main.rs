@@ -6,6 +6,7 @@ mod catalog;
 mod cost_laws;
 mod forbidden_pools;
 mod formats;
+mod gateways;
 mod groups;
 mod interrupted;
 mod io;
