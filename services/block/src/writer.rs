@@ -12,6 +12,7 @@ use client::{
     ErrorKind, OpBuilder, Result, SnapshotId,
     classes::rbd::{Change, MapChange, Mark},
 };
+use futures::future::join;
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard};
 
 use crate::{
@@ -134,13 +135,28 @@ impl Writer {
             // Boxed, to keep the future of the common case small.
             let prepare = Box::pin(async {
                 if !replaces && self.exists(index).await? {
-                    return self.mark_changed(index, OpBuilder::new()).await.map(|()| if_existing());
+                    return self.mark_changed(index, OpBuilder::new()).await.map(|()| (None, if_existing()));
                 }
-                self.prepare(index, replaces).await.map(|()| OpBuilder::new())
+                if !replaces && self.inherits(index) {
+                    let copy = self.prepare_first_write(index).await?;
+                    let guard = if copy.is_some() { if_existing() } else { OpBuilder::new() };
+                    return Ok((copy, guard));
+                }
+                self.prepare(index, replaces).await.map(|()| (None, OpBuilder::new()))
             });
-            let guard = prepare.await?;
-            let _shared = exclusive.downgrade();
-            if self.apply(index, write(guard)).await? {
+            let is_written = match prepare.await? {
+                // The write needs an existing object, so it has no effect if it overtakes the copy or the copy fails.
+                (Some(copy), guard) => {
+                    let both = join(self.store_copy(index, copy), self.apply(index, write(guard)));
+                    let (copied, is_written) = Box::pin(both).await;
+                    copied.and(is_written)?
+                }
+                (None, guard) => {
+                    let _shared = exclusive.downgrade();
+                    self.apply(index, write(guard)).await?
+                }
+            };
+            if is_written {
                 return Ok(());
             }
         }
@@ -235,6 +251,20 @@ impl Writer {
         self.mark_changed(index, OpBuilder::new()).await
     }
 
+    /// Marks an absent object of a clone for a partial write, while the parent is read. Returns the copy-up, if any.
+    async fn prepare_first_write(&self, index: u64) -> Result<Option<OpBuilder>> {
+        let copy = async {
+            let copy = self.plan_copy(index, self.state.header.overlap).await?;
+            // In generation 0, the mark of the write is also that of the copy-up.
+            if copy.is_some() && self.state.header.sequence != 0 {
+                self.mark(index, Mark::CopiedUp, OpBuilder::new()).await?;
+            }
+            Ok(copy)
+        };
+        let (marked, copy) = join(self.mark_changed(index, OpBuilder::new()), copy).await;
+        marked.and(copy)
+    }
+
     /// Makes a whole object read as zeroes.
     async fn clear(&self, index: u64) -> Result<()> {
         if !self.inherits(index) {
@@ -268,23 +298,32 @@ impl Writer {
 
     /// Creates an absent object with the parent's data below `overlap`, unless that data is all zeroes.
     pub async fn copy_up(&self, index: u64, overlap: u64) -> Result<()> {
-        let session = self.session();
-        // Without a snapshot context, the object exists in all the clone's snapshots too.
-        let object = self.state.head.object(index).at(SnapshotId::HEAD);
         if self.exists(index).await? {
             return Ok(());
         }
+        let Some(copy) = self.plan_copy(index, overlap).await? else { return Ok(()) };
+        self.mark(index, Mark::CopiedUp, OpBuilder::new()).await?;
+        self.store_copy(index, copy).await
+    }
+
+    /// Reads the parent, and returns the operation that creates the object. `None` if the data is all zeroes.
+    async fn plan_copy(&self, index: u64, overlap: u64) -> Result<Option<OpBuilder>> {
+        let session = self.session();
         let range = &self.layout().clip(index, &(0..overlap));
         let data = session.with_view(SnapshotId::HEAD, |view| async move { view.read_parent(range.clone()).await });
         let data = data.await?;
         let runs = nonzero_runs(&data, in_memory((self.layout().object_size() / COPY_UP_BLOCKS).max(4096)));
         if runs.is_empty() {
-            return Ok(());
+            return Ok(None);
         }
-        self.mark(index, Mark::CopiedUp, OpBuilder::new()).await?;
-        let copy = runs.into_iter().fold(OpBuilder::new().create_exclusive(), |copy, run| {
+        Ok(Some(runs.into_iter().fold(OpBuilder::new().create_exclusive(), |copy, run| {
             copy.write_at(run.start, data.slice(in_memory(run.start)..in_memory(run.end)))
-        });
+        })))
+    }
+
+    async fn store_copy(&self, index: u64, copy: OpBuilder) -> Result<()> {
+        // Without a snapshot context, the object exists in all the clone's snapshots too.
+        let (session, object) = (self.session(), self.state.head.object(index).at(SnapshotId::HEAD));
         match object.operate(copy).await {
             Err(failure) if failure.error.kind == ErrorKind::Exists => Ok(()),
             outcome => session.check_write(outcome.map(drop).map_err(Into::into)),
