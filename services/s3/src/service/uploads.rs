@@ -1,6 +1,7 @@
 //! Multipart uploads: create, upload a part, complete, abort.
 
 use client::classes::s3_index::{Data, Tag};
+use futures::future::try_join;
 use md5::{Digest, Md5};
 use s3_http::{
     errors::{busy, condition_failed, invalid_argument, invalid_request, no_such_upload, refuse},
@@ -126,7 +127,9 @@ impl Service {
     ) -> S3Result<(Target, Option<(Algorithm, Scope)>)> {
         let number = (u16::try_from(number).ok().filter(|_| (1..=PARTS_MAX).contains(&number)))
             .ok_or_else(|| invalid_argument("Part number must be an integer between 1 and 10000, inclusive"))?;
-        let (store, upload) = self.upload(request, key, id).await?;
+        check_key(key)?;
+        let store = self.gateway.storage.store(&self.bucket(request).await?).await.map_err(of_store)?;
+        let upload = store.recent_upload(key, upload_id(id)?).await.map_err(of_store)?.ok_or_else(no_such_upload)?;
         check_encryption(request, &upload)?;
         let Upload { id, object, checksum, .. } = upload;
         let object_key =
@@ -195,7 +198,9 @@ impl Service {
             if !upload.object.is_counted {
                 self.reserve(request, 0).await?;
             }
-            let (parts, _) = store.parts(key, id, 0, usize::MAX).await.map_err(of_store)?;
+            // The parts are read after the upload, whose guard thus covers them.
+            let reads = try_join(store.parts(key, id, 0, usize::MAX), store.version(key, None));
+            let ((parts, _), current) = reads.await.map_err(of_store)?;
             // As on AWS, the customer's key is needed only if checksums of the plaintext are involved.
             if encryption::is_requested(&request.head) || parts.iter().any(|part| part.checksum.is_some()) {
                 encryption::check_customer(upload.object.encryption.as_ref(), &request.head, Headers::Target)?;
@@ -205,7 +210,8 @@ impl Service {
             let unused = version.unused_parts.clone();
             let completion = Some(Completion { upload: &upload, unused: &unused });
             let cause: (&dyn Actor, _) = (request, "ObjectCreated:CompleteMultipartUpload");
-            if let Some(version) = store.put(key, version, &condition, completion, cause).await.map_err(of_store)? {
+            let stored = store.put_over(key, Some(current), version, &condition, completion, cause).await;
+            if let Some(version) = stored.map_err(of_store)? {
                 self.gateway.storage.note_completed(&upload, &parts).await;
                 return completed(request, &store, &input, &version);
             }

@@ -95,7 +95,7 @@ async fn a_small_object_is_written_and_read_with_one_operation() {
         storage.cluster.operation_count() - before
     };
     let methods = [Method::PUT, Method::GET, Method::HEAD, Method::PUT, Method::DELETE];
-    for (size, expected) in [(4096, [1, 1, 1, 3, 2]), (4097, [2, 2, 1, 4, 2])] {
+    for (size, expected) in [(4096, [1, 1, 1, 1, 1]), (4097, [2, 2, 1, 2, 1])] {
         // Caches that have expired add to some rounds.
         let (data, mut least) = (Bytes::from(vec![7; size]), [u64::MAX; 5]);
         for _ in 0..200 {

@@ -12,14 +12,17 @@ use std::{
 
 use bytes::Bytes;
 use client::{Cluster, Pool, Result};
+use futures::future::BoxFuture;
 use index::{
     Counters, ExtendedIndex, FullLeaf, Grouping, Index, LeafId, Request, Settings, Transport, Update, Updated,
 };
 use telemetry::{CounterBy, clock::boot_clock_now};
+use tokio::sync::Semaphore;
 use types::{Release, Time};
 
 use crate::{
     fills::{Fills, Lookup},
+    objects::recent_versions::{RecentVersions, VersionTable},
     outbox::{Outbox, Outboxes},
     pools::loss_of,
     usage::Changes,
@@ -31,6 +34,8 @@ const IDLE_TIME: Duration = Duration::from_secs(120);
 const OVERWRITES_MIN: u8 = 4;
 /// Splits of one index that run in the background. A request that fills another leaf splits it itself.
 const BACKGROUND_SPLITS_MAX: usize = 8;
+/// Removals from one index that run in the background. A request waits for any further one.
+const BACKGROUND_REMOVALS_MAX: usize = 64;
 
 /// The index pool, with a count of its calls.
 #[derive(Debug, Clone)]
@@ -66,6 +71,7 @@ pub struct OpenIndex {
     splits_in_background: Arc<AtomicBool>,
     /// The leaves that are being split in the background.
     splitting: Arc<Mutex<BTreeSet<LeafId>>>,
+    background_removals: Arc<Semaphore>,
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
     pub changes: Changes,
@@ -73,6 +79,7 @@ pub struct OpenIndex {
     /// PUTs of existing keys since the last PUT of a new key.
     overwrites: AtomicU8,
     pub(crate) last_uploads: crate::objects::last_uploads::LastUploads,
+    pub(crate) recent_versions: RecentVersions,
 }
 
 impl Deref for OpenIndex {
@@ -136,6 +143,19 @@ impl OpenIndex {
         None
     }
 
+    /// Runs the removal of a record that readers skip. A gateway's request does not wait for it.
+    pub(crate) async fn remove_obsolete(&self, removal: BoxFuture<'static, ()>) {
+        match Arc::clone(&self.background_removals).try_acquire_owned() {
+            Ok(permit) if self.splits_in_background.load(Relaxed) => {
+                tokio::spawn(async move {
+                    removal.await;
+                    drop(permit);
+                });
+            }
+            _ => removal.await,
+        }
+    }
+
     /// Whether a PUT should try its update without reading the key. A wrong guess costs a replicated write.
     pub fn expects_new_keys(&self) -> bool {
         self.overwrites.load(Relaxed) < OVERWRITES_MIN
@@ -174,6 +194,7 @@ pub struct Indexes {
     pub outboxes: Arc<Outboxes>,
     splits_in_background: Arc<AtomicBool>,
     fills: Fills,
+    versions: Arc<Mutex<VersionTable>>,
     /// With the time of the last use.
     open: Mutex<HashMap<String, (Arc<OpenIndex>, Time)>>,
     /// The changed buckets whose indexes were closed before their measurement.
@@ -188,13 +209,14 @@ impl Indexes {
             outboxes,
             splits_in_background: Arc::default(),
             fills: Fills::default(),
+            versions: Arc::default(),
             open: Mutex::default(),
             closed_changes: Mutex::default(),
         }
     }
 
     /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process
-    /// interrupts is finished by a later writer.
+    /// interrupts is finished by a later writer. The end of an upload does not wait for the list of uploads either.
     pub fn split_in_background(&self) {
         self.splits_in_background.store(true, Relaxed);
     }
@@ -215,12 +237,14 @@ impl Indexes {
             index: Arc::new(ExtendedIndex::new(index)),
             splits_in_background: Arc::clone(&self.splits_in_background),
             splitting: Arc::default(),
+            background_removals: Arc::new(Semaphore::new(BACKGROUND_REMOVALS_MAX)),
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
             changes: Changes::default(),
             usage: Mutex::default(),
             overwrites: AtomicU8::new(0),
             last_uploads: Default::default(),
+            recent_versions: RecentVersions::new(Arc::clone(&self.versions)),
         })
     }
 

@@ -1,7 +1,8 @@
 //! The objects of one bucket: the rules of versions, conditions and uploads, over either kind of index.
 //!
 //! Every change reads the records of one key, decides, and writes with the condition that those records are unchanged.
-//! A conflict starts over. The index therefore orders all changes of a key across gateways.
+//! A conflict starts over. The index therefore orders all changes of a key across gateways. A first attempt may guess
+//! the records instead of reading them, because a wrong guess is a conflict too.
 
 mod deletion;
 #[cfg(test)]
@@ -14,6 +15,7 @@ mod listing;
 mod measurement;
 pub mod migrated;
 mod ranges;
+pub(crate) mod recent_versions;
 pub mod records;
 pub mod replicated;
 
@@ -32,10 +34,12 @@ use client::{
 use futures::future::BoxFuture;
 use index::{Expectation, LeafId};
 
+use self::recent_versions::RecentVersions;
 use crate::{
     Storage, StoreError, StoreResult,
     buckets::{BucketInfo, Layout, Versioning},
     legacy::objects::Sharded,
+    lock::Lock,
     outbox::Message,
     replication::state::next_position,
     storage::BEGINNINGS_MAX,
@@ -403,6 +407,19 @@ impl Store {
     pub fn put<'a>(
         &'a self,
         key: &'a str,
+        version: Version,
+        condition: &'a Precondition,
+        completion: Option<Completion<'a>>,
+        cause: (&'a dyn Actor, &'static str),
+    ) -> BoxFuture<'a, StoreResult<Option<Version>>> {
+        self.put_over(key, None, version, condition, completion, cause)
+    }
+
+    /// Acts as [`Self::put`]. `seen` is the result of the caller's own read of the newest version, if it has made one.
+    pub fn put_over<'a>(
+        &'a self,
+        key: &'a str,
+        seen: Option<Option<Version>>,
         mut version: Version,
         condition: &'a Precondition,
         completion: Option<Completion<'a>>,
@@ -416,19 +433,43 @@ impl Store {
             version.lock = version.lock.with_default(&bucket, version.modified_ms)?;
             let index = if let Backend::Indexed(Indexed(index)) = self.backend() { Some(index) } else { None };
             // If the key is new, one call suffices.
-            let mut is_guess = index.as_ref().is_none_or(|index| index.expects_new_keys())
+            let expects_new_key = index.as_ref().is_none_or(|index| index.expects_new_keys())
                 && condition.matches.is_none()
                 && condition.unchanged.is_none()
                 && completion.is_none();
+            // A guess must not cause a refusal.
+            let may_guess = |current: Option<&Version>| {
+                let is_plain = |old: &Version| {
+                    old.lock == Lock::default() && (old.data == Data::Nothing || old.data != version.data)
+                };
+                index.is_some() && *condition == Precondition::default() && current.is_none_or(is_plain)
+            };
+            let recent = index.as_ref().map(|index| &index.recent_versions).filter(|_| seen.is_none());
+            let remembered = recent.and_then(|recent| recent.take(key)).map(|guess| guess.version);
+            let mut unconfirmed = recent.zip(remembered.as_ref().map(|remembered| remembered.guard.clone()));
+            let mut guess = match (seen, remembered) {
+                (Some(seen), _) => Some(seen).filter(|seen| may_guess(seen.as_ref())),
+                (None, Some(old)) => Some(Some(old))
+                    .filter(|old| recent.is_some_and(RecentVersions::is_reliable) && may_guess(old.as_ref())),
+                (None, None) => expects_new_key.then_some(None),
+            };
             let mut conflicts = Conflicts::default();
             loop {
-                let current = if std::mem::take(&mut is_guess) { None } else { self.version(key, None).await? };
+                let is_guess = guess.is_some();
+                let current = match guess.take() {
+                    Some(guess) => guess,
+                    None => self.version(key, None).await?,
+                };
                 let current = current.as_ref();
+                if let Some((recent, guard)) = unconfirmed.take_if(|_| !is_guess) {
+                    recent.note_outcome(current.is_some_and(|current| current.guard == guard));
+                }
                 if condition.is_outdated(current) {
                     return Ok(None);
                 }
                 // Before the conditions, which a concurrent completion of this very upload may have broken.
                 if let Some(Completion { upload, .. }) = completion
+                    && !is_guess
                     && self.upload(key, upload.id).await?.is_none_or(|now| now.guard != upload.guard)
                 {
                     return Ok(None);
@@ -460,7 +501,7 @@ impl Store {
                 let (old, new) = (replaced.as_ref(), Some(&version));
                 let edit = Edit { current: Some(current), old, new, completion, events, changes, ..Edit::default() };
                 if self.apply(actor, key, edit).await? {
-                    if let Some(index) = index {
+                    if let Some(index) = &index {
                         index.note_put(current.is_some());
                     }
                     return Ok(Some(version));
@@ -558,6 +599,16 @@ impl Store {
 
     pub fn upload<'a>(&'a self, key: &'a str, id: Tag) -> BoxFuture<'a, StoreResult<Option<Upload>>> {
         Box::pin(async move { Ok(on_backend!(self.upload(key, id))) })
+    }
+
+    /// An upload that may have grown or ended, for the properties that never change. [`Self::put_part`] notices the end.
+    pub async fn recent_upload(&self, key: &str, id: Tag) -> StoreResult<Option<Upload>> {
+        if let Backend::Indexed(Indexed(index)) = self.backend()
+            && let Some(upload) = index.last_uploads.get(key, id)
+        {
+            return Ok(Some(upload));
+        }
+        self.upload(key, id).await
     }
 
     /// The next versions and delete markers after `last`, with their keys. Empty at the end of the bucket.

@@ -3,6 +3,7 @@
 mod cost_laws;
 mod deletions;
 mod disk_writes;
+mod guesses;
 mod histories;
 mod inline;
 mod late_changes;
@@ -83,6 +84,15 @@ async fn create(storage: &Arc<Storage>, name: &str, is_sharded: bool) -> Arc<Buc
     };
     assert!(matches!(made, Ok(Made::Now)), "{made:?}");
     storage.buckets.look(name).await.unwrap().unwrap()
+}
+
+/// A bucket for counting calls, to which a split would add its own.
+async fn create_with_large_leaves(storage: &Arc<Storage>) -> Arc<BucketInfo> {
+    assert!(storage.upgrade().await.unwrap());
+    let id = storage.unique_id().await.unwrap();
+    let new = NewBucket { name: "bucket", id, owner: "ada", region: None, settings: Vec::new() };
+    storage.buckets.create(new, &storage.indexes, 100, &Silent).await.unwrap();
+    storage.buckets.look("bucket").await.unwrap().unwrap()
 }
 
 async fn put(storage: &Arc<Storage>, bucket: &Arc<BucketInfo>, key: &str, text: &str) -> StoreResult<()> {
@@ -183,7 +193,7 @@ async fn requests_cost_the_same_in_few_and_many_leaves() {
         put(&storage, &bucket, "9/new", "").await.unwrap();
         assert_eq!(calls(), 1, "PUT of a new key among {count}");
         put(&storage, &bucket, &key, "").await.unwrap();
-        assert_eq!(calls(), 3, "PUT of an existing key among {count}");
+        assert_eq!(calls(), 1, "PUT of a listed key among {count}");
         store.version(&key, None).await.unwrap().unwrap();
         assert_eq!(calls(), 1, "GET among {count}");
         let page = store.list(&Query { after: key.into(), items_max: 10, ..Query::default() }, None).await.unwrap();
@@ -198,12 +208,7 @@ async fn requests_cost_the_same_in_few_and_many_leaves() {
 async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts() {
     let rig = Rig::start().await;
     let (storage, other) = (rig.gateway("a").await, rig.gateway("b").await);
-    // The leaf is large, because a split would add calls of its own.
-    assert!(storage.upgrade().await.unwrap());
-    let id = storage.unique_id().await.unwrap();
-    let new = NewBucket { name: "bucket", id, owner: "ada", region: None, settings: Vec::new() };
-    storage.buckets.create(new, &storage.indexes, 100, &Silent).await.unwrap();
-    let bucket = storage.buckets.look("bucket").await.unwrap().unwrap();
+    let bucket = create_with_large_leaves(&storage).await;
     let stores = [storage.store(&bucket).await.unwrap(), other.store(&bucket).await.unwrap()];
     let id = upload(&stores[0], "key", 0).await.id;
     let (mut calls, mut costs) = (call_counter(&storage), Vec::new());
@@ -214,7 +219,7 @@ async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts()
         written.committed();
         costs.push(calls());
     }
-    assert_eq!(costs[..6], [3, 1, 1, 0, 4, 3]);
+    assert_eq!(costs[..6], [1, 1, 1, 0, 4, 3]);
     assert_eq!(stores[0].upload("key", id).await.unwrap().unwrap().size, 6 * 4);
     assert_eq!(stores[0].parts("key", id, 0, 100).await.unwrap().0.len(), 6);
 }
@@ -223,10 +228,13 @@ async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts()
 async fn a_series_of_overwrites_reads_first_until_a_key_is_new() {
     let rig = Rig::start().await;
     let storage = rig.gateway("a").await;
-    let bucket = create(&storage, "series", false).await;
+    let (bucket, other) = (create_with_large_leaves(&storage).await, rig.gateway("b").await);
+    for key in ["1", "2", "3", "4", "5", "6"] {
+        put(&other, &bucket, key, "").await.unwrap();
+    }
     put(&storage, &bucket, "a", "").await.unwrap();
     let (mut calls, mut costs) = (call_counter(&storage), Vec::new());
-    for key in ["a", "a", "a", "a", "a", "a", "b", "c"] {
+    for key in ["1", "2", "3", "4", "5", "6", "b", "c"] {
         put(&storage, &bucket, key, "").await.unwrap();
         costs.push(calls());
     }
@@ -268,7 +276,7 @@ async fn requests_cost_the_same_with_ten_thousand_and_five_million_keys() {
         let new = calls();
         let leaves = index.leaves().await.unwrap().len();
         println!("{count} keys in {leaves} leaves: PUT {new}, overwrite {overwrite}, GET {get}, page {listing} calls");
-        assert_eq!((new, overwrite, get, page.items.len(), listing), (1, 3, 1, 1000, 2), "{count} keys");
+        assert_eq!((new, overwrite, get, page.items.len(), listing), (1, 1, 1, 1000, 2), "{count} keys");
     }
 }
 

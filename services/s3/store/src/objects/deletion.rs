@@ -15,7 +15,7 @@ use index::{BATCH_ITEMS_MAX, Condition, LeafId, Update, Updated};
 
 use super::{
     Actor, Backend, Conflicts, Deletion, Edit, Indexed, MarkerQuota, Precondition, Scope, Store, Version, VersionId,
-    indexed, records,
+    indexed, recent_versions::Guess, records,
 };
 use crate::{StoreResult, admission::Ticket, buckets::Versioning, outbox::Message, replication::state::Origin};
 
@@ -173,8 +173,27 @@ impl Store {
     pub fn delete<'a>(&'a self, key: &'a str, deletion: &'a Deletion, actor: &'a dyn Actor) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
-            let mut conflicts = Conflicts::default();
+            let (backend, mut conflicts) = (self.backend(), Conflicts::default());
+            let mut unconfirmed = None;
+            if let Backend::Indexed(Indexed(index)) = &backend
+                && let Some(guess) = index.recent_versions.take(key)
+            {
+                let recent = &index.recent_versions;
+                if !recent.is_reliable() {
+                    unconfirmed = Some((recent, guess.version.guard));
+                } else if let Some(plan) = Box::pin(self.plan_unread(key, deletion, actor, guess)).await {
+                    let is_applied = self.apply(actor, key, plan.edit()).await?;
+                    recent.note_outcome(is_applied);
+                    if is_applied {
+                        return Ok(plan.into_result());
+                    }
+                }
+            }
             while let Some(plan) = self.plan(key, deletion, actor, None).await? {
+                if let Some((recent, guard)) = unconfirmed.take().filter(|_| deletion.id.is_none()) {
+                    let current = plan.current.iter().flatten().chain(&plan.old).next();
+                    recent.note_outcome(current.is_some_and(|current| current.guard == guard));
+                }
                 if self.apply(actor, key, plan.edit()).await? {
                     return Ok(plan.into_result());
                 } else if plan.is_oldest {
@@ -247,6 +266,7 @@ impl Store {
                 continue;
             };
             let (key, edit) = (batch[at].0, plan.edit());
+            index.0.recent_versions.forget(key);
             // A marker in the place of an inline version must also remove the attachment.
             if edit.attachment()?.is_some() {
                 continue;
@@ -282,6 +302,16 @@ impl Store {
             }
         }
         self.version(key, id).await
+    }
+
+    /// Plans a deletion without a read. `None` if only the stored version can decide, as for every refusal.
+    async fn plan_unread(&self, key: &str, deletion: &Deletion, actor: &dyn Actor, guess: Guess) -> Option<Plan> {
+        if deletion.scope != Scope::Any || deletion.id.is_some_and(|id| id != guess.version.id) {
+            return None;
+        }
+        let scanned = Scanned { versions: vec![(guess.version.clone(), guess.value)], is_complete: false };
+        let plan = self.plan(key, deletion, actor, Some(&scanned)).await.ok()??;
+        Some(Plan { current: Some(Some(guess.version)), ..plan })
     }
 
     /// `None` if there is nothing to do.

@@ -7,13 +7,19 @@ use client::{
     Error, Result,
     classes::s3_index::{Data, Tag, encode},
 };
+use futures::future::join;
 use index::{Batch, Expectation, Update, Updated};
 
 use super::{
     Completion, Edit, Part, Placement, Served, Stop, Upload, Version, VersionId,
     records::{self, IndexOwner, LISTED_UPLOAD, PART, successor},
 };
-use crate::{garbage::Garbage, indexes::OpenIndex, inline::is_inline, outbox::Message};
+use crate::{
+    garbage::Garbage,
+    indexes::{OpenIndex, unless_missing},
+    inline::is_inline,
+    outbox::Message,
+};
 
 #[derive(Debug, Clone)]
 pub struct Indexed(pub Arc<OpenIndex>);
@@ -68,7 +74,13 @@ impl Indexed {
 
     pub async fn newest(&self, key: &str) -> Result<Option<Version>> {
         let page = self.0.scan(&records::versions_prefix(key), b"", 1).await?;
-        page.entries.first().map(|(key, value)| Version::of_record(key, value)).transpose()
+        let Some(record) = page.entries.into_iter().next() else {
+            self.0.recent_versions.forget(key);
+            return Ok(None);
+        };
+        let version = Version::of_record(&record.0, &record.1)?;
+        self.0.recent_versions.remember(key, record);
+        Ok(Some(version))
     }
 
     async fn at(&self, key: &str, position: u64, id: VersionId, with_data: bool) -> Result<Option<Version>> {
@@ -178,7 +190,16 @@ impl Indexed {
 
     pub(super) async fn apply(&self, key: &str, edit: &Edit<'_>) -> Served<bool> {
         let record = edit.new.map(|new| records::version_key(key, new.position));
-        let applied = self.update_attaching(self.update_for(key, edit)?, record.zip(edit.attachment()?)).await?;
+        let update = self.update_for(key, edit)?;
+        let stored = update.batch.changes.iter().rfind(|(changed, _)| Some(changed) == record.as_ref());
+        let is_current =
+            |new: &Version| edit.current.is_some_and(|old| old.is_none_or(|old| new.position >= old.position));
+        let current = stored.filter(|_| edit.new.is_some_and(is_current)).cloned();
+        self.0.recent_versions.forget(key);
+        let applied = self.update_attaching(update, record.zip(edit.attachment()?)).await?;
+        if let Some((record, Some(value))) = current.filter(|_| applied) {
+            self.0.recent_versions.remember(key, (record, value));
+        }
         if let Some(completion) = edit.completion.filter(|_| applied) {
             self.unlist(key, completion.upload.id).await;
         }
@@ -191,28 +212,49 @@ impl Indexed {
             Some(upload) if upload.id != id || upload.object.is_marker => {
                 Err(Error::damaged(format!("the record of upload {id} does not describe that upload")).into())
             }
+            None => {
+                self.0.last_uploads.forget(key, id);
+                Ok(None)
+            }
             upload => Ok(upload),
         }
     }
 
-    /// Lists the upload first, so that no upload exists without being listed.
+    /// Stores and lists the upload at once. If only the record is stored, no client learns the id, so the record gets no
+    /// parts. An upload that counts as an object is listed first, because an unlisted one would use up the quota.
     pub(super) async fn begin(&self, key: &str, upload: &Upload) -> Served<()> {
         let listed = records::listed_upload_key(key.as_bytes(), upload.id);
         let batch = Batch::default().put(listed, records::value(LISTED_UPLOAD, &())?);
-        self.update(Update { batch, ..Update::default() }).await?;
+        let list = self.update(Update { batch, ..Update::default() });
         // The id is unique, so a conflict means that an earlier attempt has stored and counted the upload.
-        let record = records::upload_key(key, upload.id);
-        let (expectations, batch) = (vec![absent(record.clone())], Batch::default().put(record, upload.to_value()?));
-        self.update(Update { batch, expectations, deltas: upload.weight(), ..Update::default() }).await?;
+        let (record, value) = (records::upload_key(key, upload.id), upload.to_value()?);
+        let stored = Upload::of_value(&value)?;
+        let (expectations, batch) = (vec![absent(record.clone())], Batch::default().put(record, value));
+        let store = self.update(Update { batch, expectations, deltas: upload.weight(), ..Update::default() });
+        let is_new = if upload.weight() == [0, 0] {
+            let (listed, is_new) = Box::pin(join(list, store)).await;
+            listed.and(is_new)?
+        } else {
+            list.await?;
+            store.await?
+        };
+        if is_new {
+            self.0.last_uploads.offer(key, stored);
+        }
         Ok(())
     }
 
     /// The upload has ended, so a failure is only logged: listings skip the entry.
     async fn unlist(&self, key: &str, id: Tag) {
         let batch = Batch::default().delete(records::listed_upload_key(key.as_bytes(), id));
-        if let Err(error) = self.0.update(Update { batch, ..Update::default() }).await {
-            tracing::warn!(%error, key, "cannot remove a finished upload from the list of uploads");
-        }
+        self.0.last_uploads.forget(key, id);
+        let (index, key) = (Arc::clone(&self.0), key.to_owned());
+        let removal = async move {
+            if let Err(error) = unless_missing(index.update(Update { batch, ..Update::default() }).await) {
+                tracing::warn!(%error, key, "cannot remove a finished upload from the list of uploads");
+            }
+        };
+        self.0.remove_obsolete(Box::pin(removal)).await;
     }
 
     pub async fn part(&self, key: &str, id: Tag, number: u16) -> Result<Option<Part>> {
@@ -222,14 +264,14 @@ impl Indexed {
     pub(super) async fn put_part(&self, key: &str, upload: &Upload, part: &Part) -> Served<bool> {
         let old = self.part(key, upload.id, part.number).await?;
         let stored = self.store_part(key, upload, old, part).await?;
-        Ok(stored.map(|upload| self.0.last_uploads.offer(upload)).is_some())
+        Ok(stored.map(|upload| self.0.last_uploads.offer(key, upload)).is_some())
     }
 
-    /// Adds a new part in one round trip to the index, if this gateway has added the previous one.
+    /// Adds a new part in one round trip to the index, if this gateway has begun the upload or added the previous part.
     pub(super) async fn put_part_unread(&self, key: &str, id: Tag, part: &Part) -> Served<bool> {
         let Some(upload) = self.0.last_uploads.take(id) else { return Ok(false) };
         let stored = self.store_part(key, &upload, None, part).await?;
-        Ok(stored.map(|upload| self.0.last_uploads.confirm(upload)).is_some())
+        Ok(stored.map(|upload| self.0.last_uploads.confirm(key, upload)).is_some())
     }
 
     /// Replaces the part `old`. Returns the upload's new record, or `None` after a conflict.

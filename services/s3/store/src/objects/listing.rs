@@ -113,13 +113,16 @@ impl Indexed {
         let (mut items, mut next) = (Vec::<Item<Version>>::new(), Some(from));
         while let Some(from) = next.take().filter(|_| query.wanted(items.len()) > 0) {
             let page = self.0.search(&prefix, &from, query.wanted(items.len()), &filter).await?;
-            for (record, value) in &page.entries {
-                let key = records::key_of(record)?;
+            for (record, stored) in page.entries {
+                let key = records::key_of(&record)?;
                 if let Some(prefix) = query.rolled_up(&key) {
                     items.push(prefix);
                     continue;
                 }
-                let value = Version::of_record(record, value)?;
+                let value = Version::of_record(&record, &stored)?;
+                if versions.is_none() {
+                    self.0.recent_versions.remember(&key, (record, stored));
+                }
                 let is_latest = match resumed {
                     Some((resumed, newest)) if resumed == key => newest == Some(value.position),
                     _ => items.last().is_none_or(|last| last.name() != key),
@@ -150,9 +153,26 @@ impl Indexed {
     async fn listed_upload(&self, query: &Query, record: Vec<u8>) -> Result<Option<Item<Upload>>> {
         let key = records::key_of(&record)?;
         if let Some(prefix) = query.rolled_up(&key) {
-            return Ok(Some(prefix));
+            return Ok(self.has_upload_below(prefix.name(), record).await?.then_some(prefix));
         }
         let value = self.0.get(&records::upload_key(&key, records::tag_of(&record)?)).await?;
         value.map(|value| Ok(Item::Entry { key, value: Upload::of_value(&value)?, is_latest: true })).transpose()
+    }
+
+    /// Whether an upload is in progress whose key has `prefix`. `first` is the first such entry in the list of uploads.
+    async fn has_upload_below(&self, prefix: &str, first: Vec<u8>) -> Result<bool> {
+        let prefix = [&[UPLOADS], &records::shifted(prefix.as_bytes())[..]].concat();
+        let (mut next, mut entries) = (Some(successor(&first)), vec![first]);
+        loop {
+            for entry in entries {
+                let record = records::upload_key(&records::key_of(&entry)?, records::tag_of(&entry)?);
+                if self.0.get(&record).await?.is_some() {
+                    return Ok(true);
+                }
+            }
+            let Some(from) = next else { return Ok(false) };
+            let page = self.0.scan(&prefix, &from, 100).await?;
+            (next, entries) = (page.next, page.entries.into_iter().map(|(entry, _)| entry).collect());
+        }
     }
 }

@@ -97,7 +97,7 @@ async fn put_in_parts(store: &Store, key: &str, request: &Request) -> StoreResul
     // The third upload replaces the second part.
     for (number, text) in [(1, &text[..2]), (2, "replaced"), (2, &text[2..])] {
         let written = storage.blobs.write(None, &store.data_owner(key, Some((id, number))), &mut body_of(text)).await?;
-        let part = Part { number, data: written.data, size: text.len() as u64, ..Part::default() };
+        let part = Part { number, data: written.data, size: text.len() as u64, modified_ms: 1, ..Part::default() };
         let outcome = store.put_part(key, id, &part, request).await;
         storage.settle(Some(written), outcome.is_ok(), outcome).await?;
     }
@@ -105,7 +105,8 @@ async fn put_in_parts(store: &Store, key: &str, request: &Request) -> StoreResul
     let (data, size) = (Data::Parts { upload: id, count: 2 }, text.len() as u64);
     let version = Version { data, size, etag: text.clone(), ..Version::default() };
     let completion = Some(Completion { upload: &upload, unused: &[] });
-    let stored = store.put(key, version, &Precondition::default(), completion, (request, "")).await?;
+    let seen = Some(store.version(key, None).await?);
+    let stored = store.put_over(key, seen, version, &Precondition::default(), completion, (request, "")).await?;
     stored.map(drop).ok_or(StoreError::NoSuchUpload)
 }
 
