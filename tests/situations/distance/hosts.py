@@ -23,7 +23,8 @@ class ThreeHosts(Shape):
         )
         self.wait_until_clean()
 
-    def endpoint(self) -> Endpoint:
-        """The gateway of the first host."""
+    def endpoint(self, number: int = 0) -> Endpoint:
+        """The gateway of a storage host."""
         keys = self.json("s3 env")
-        return Endpoint(f"{self.site.address}:{PORT}", keys["AWS_ACCESS_KEY_ID"], keys["AWS_SECRET_ACCESS_KEY"])
+        address = f"{self.osd_hosts[number].address}:{PORT}"
+        return Endpoint(address, keys["AWS_ACCESS_KEY_ID"], keys["AWS_SECRET_ACCESS_KEY"])

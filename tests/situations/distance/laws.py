@@ -3,6 +3,8 @@
 Three hosts hold three replicas. The S3 client is on the gateway's host, which has no primary, and the other clients
 have a host of their own. At a long delay, an operation's time divided by the delay counts its round trips in series.
 A busy machine can only raise that count, so the least of several attempts is compared with the limit.
+
+A second cluster has two rooms, and counts the bytes between them.
 """
 
 import argparse
@@ -11,6 +13,7 @@ import re
 import sys
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 
 from ..checks import expect
@@ -20,6 +23,7 @@ from . import operations
 from .hosts import ThreeHosts
 from ..namespaces import prepare_inside, run_isolated
 from .operations import ARCHIVED_FILES, ATTEMPTS_MAX, LARGE
+from .rooms import TwoRooms
 
 # With a longer one, every upload would outlast the second for which a gateway caches a bucket.
 ROUND_TRIP = 0.1
@@ -29,20 +33,38 @@ IDLE_SECONDS = 20
 ROUND_TRIPS = {
     "objects": {"write": 2, "read": 1},
     "erasure": {"write": 2, "read": 1},
-    "images": {"read": 1, "write": 2, "first_write": 4, "read_hole": 1, "read_parent": 1, "first_write_of_clone": 7},
+    "images": {"read": 1, "write": 2, "first_write": 4, "read_hole": 1, "read_parent": 1, "first_write_of_clone": 4},
     "buckets": {
-        **{"put_small": 2, "put_medium": 4, "overwrite_after_new_keys": 5, "overwrite": 3, "delete": 3},
+        **{"put_small": 2, "put_medium": 4, "overwrite_after_new_keys": 2, "overwrite": 2, "delete": 2},
+        **{"delete_listed": 2, "delete_unseen": 3, "overwrite_unseen": 3, "overwrite_unseen_among_new": 5},
         **{"get_small": 1, "get_medium": 2, "get_after_pause": 2, "head": 1, "list_keys": 1, "copy_medium": 7},
-        **{"create_upload": 4, "first_part": 7, "next_part": 5, "complete_upload": 9},
+        **{"create_upload": 2, "first_part": 4, "next_part": 4, "complete_upload": 4},
     },
     "files": {
         **{"make_directory": 3, "create": 5, "rename": 3, "unlink": 3, "append": 5, "overwrite": 2},
-        "untar": 17 * ARCHIVED_FILES,
+        "untar": 15 * ARCHIVED_FILES,
     },
 }
 # The most bytes that all hosts send for each byte of an object.
 BYTES = {"put_large": 3.2, "get_large": 0.05, "copy_large": 3.2}
 IDLE_BYTES_PER_SECOND = 14_000
+# The most bytes between two rooms for each byte of an object, by the room of the primaries, client and operation.
+ROOM_BYTES = {
+    "far": {
+        "buckets": {"get_large": 0.05, "put_large": 3.2},
+        "images": {"read_parent_large": 0.05, "read_parent_medium": 1.1},
+    },
+    "near": {
+        "buckets": {"get_large": 0.05, "put_large": 2.1},
+        "images": {"read_parent_large": 0.05, "read_parent_medium": 0.05},
+    },
+}
+ROOM_LAWS = {
+    f"rooms, {room} primaries: {name}": (room, kind, name, limit)
+    for room, kinds in ROOM_BYTES.items()
+    for kind, limits in kinds.items()
+    for name, limit in limits.items()
+}
 
 
 def start_clients(cluster: ThreeHosts, libraries: Path) -> dict[str, Connection]:
@@ -57,25 +79,38 @@ def start_clients(cluster: ThreeHosts, libraries: Path) -> dict[str, Connection]
     far, mount_point = cluster.hosts["client"], cluster.root / "mount"
     mount_point.mkdir()
     cluster.serve("mount", [*far.prefix, *cluster.words(f"mount files {mount_point} --foreground")])
+    clients: dict[str, tuple[Host, type, list[object]]] = {
+        "objects": (far, operations.Objects, ["objects"]),
+        "erasure": (far, operations.Objects, ["erasure"]),
+        "images": (far, operations.Images, ["images"]),
+        "buckets": (cluster.site, operations.Buckets, [cluster.endpoint(), cluster.endpoint(1)]),
+        "files": (far, operations.Files, [mount_point]),
+    }
+    return connect(cluster, libraries, clients)
+
+
+def connect(
+    cluster: ThreeHosts, libraries: Path, clients: dict[str, tuple[Host, type, list[object]]]
+) -> dict[str, Connection]:
     environment = {**os.environ, **cluster.json(f"compat env --lib-dir {libraries}")}
-    clients: dict[str, tuple[Host, type, object]] = {
-        "objects": (far, operations.Objects, "objects"),
-        "erasure": (far, operations.Objects, "erasure"),
-        "images": (far, operations.Images, "images"),
-        "buckets": (cluster.site, operations.Buckets, cluster.endpoint()),
-        "files": (far, operations.Files, mount_point),
-    }
     return {
-        name: Connection(name, environment, kind, argument, python=[*host.prefix, sys.executable])
-        for name, (host, kind, argument) in clients.items()
+        name: Connection(name, environment, kind, *arguments, python=[*host.prefix, sys.executable])
+        for name, (host, kind, arguments) in clients.items()
     }
+
+
+def bytes_per_byte(client: Connection, name: str, count: Callable[[], int], number: int) -> float:
+    client.call("prepare", name, number)
+    before = count()
+    client.call("run")
+    return round((count() - before) / LARGE, 2)
 
 
 def holds(name: str, limit: float, measure: Callable[[int], float], attempts_max: int) -> bool:
     costs: list[float] = []
     while len(costs) < min(ATTEMPTS_MIN, attempts_max) or min(costs) > limit and len(costs) < attempts_max:
         costs.append(measure(len(costs)))
-    print(f"| {name:<36} | {min(costs):8g} | {limit:8g} |{' FAILED' * (min(costs) > limit)}", flush=True)
+    print(f"| {name:<42} | {min(costs):8g} | {limit:8g} |{' FAILED' * (min(costs) > limit)}", flush=True)
     return min(costs) <= limit
 
 
@@ -101,18 +136,11 @@ def check(cluster: ThreeHosts, libraries: Path, attempts: int, only: str) -> boo
         if re.search(only, name):
             results.append(holds(name, limit, measure, attempts_max))
 
-    print(f"| {'Operation':<36} |     Cost |    Limit |")
+    print(f"| {'Operation':<42} |     Cost |    Limit |")
     apply_law("an idle host, bytes per second", IDLE_BYTES_PER_SECOND, idle_rate, 2)
     clients = start_clients(cluster, libraries)
     for name, share in BYTES.items():
-
-        def bytes_per_byte(number: int, name: str = name) -> float:
-            clients["buckets"].call("prepare", name, number)
-            before = sent()
-            clients["buckets"].call("run")
-            return round((sent() - before) / LARGE, 2)
-
-        apply_law(f"buckets: {name}, bytes per byte", share, bytes_per_byte)
+        apply_law(f"buckets: {name}, bytes per byte", share, partial(bytes_per_byte, clients["buckets"], name, sent))
     boots = cluster.boots()
     with cluster.network.delayed(hosts, ROUND_TRIP):
         for kind, limits in ROUND_TRIPS.items():
@@ -124,7 +152,24 @@ def check(cluster: ThreeHosts, libraries: Path, attempts: int, only: str) -> boo
 
                 apply_law(f"{kind}: {name}", limit, round_trips)
     expect(cluster.boots() == boots, "an OSD went down")
-    expect(results, f"no operation matches `{only}`")
+    expect(results or any(re.search(only, law) for law in ROOM_LAWS), f"no operation matches `{only}`")
+    return all(results)
+
+
+def check_rooms(cluster: TwoRooms, libraries: Path, attempts: int, only: str) -> bool:
+    cluster.start()
+    results: list[bool] = []
+    clients: dict[str, Connection] = {}
+    kinds: dict[str, tuple[Host, type, list[object]]] = {
+        "images": (cluster.site, operations.Images, ["images", LARGE]),
+        "buckets": (cluster.site, operations.Buckets, [cluster.endpoint()]),
+    }
+    for law, (room, kind, name, limit) in ROOM_LAWS.items():
+        if re.search(only, law):
+            cluster.prefer(room)
+            clients = clients or connect(cluster, libraries, kinds)
+            measure = partial(bytes_per_byte, clients[kind], name, cluster.crossed_bytes)
+            results.append(holds(law, limit, measure, attempts))
     return all(results)
 
 
@@ -142,12 +187,19 @@ def main() -> int:
     )
     parser.add_argument("--only", default="", metavar="PATTERN", help="Check only the operations that match")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    parser.add_argument("--rooms", action="store_true", help="Check only the bytes between two rooms")
     arguments = parser.parse_args()
     if not arguments.inside:
-        return run_isolated(parser.prog)
+        has_rooms = any(re.search(arguments.only, law) for law in ROOM_LAWS)
+        if arguments.rooms and not has_rooms:
+            parser.error(f"no operation between rooms matches `{arguments.only}`")
+        runs = [[]] * (not arguments.rooms) + [["--rooms"]] * has_rooms
+        return int(any([run_isolated(parser.prog, *words) for words in runs]))
     prepare_inside()
     program = arguments.program.resolve()
     libraries = (arguments.libraries or program.with_name("lib")).resolve()
+    if arguments.rooms:
+        return int(not check_rooms(TwoRooms(program, arguments.inside), libraries, arguments.attempts, arguments.only))
     return int(not check(ThreeHosts(program, arguments.inside), libraries, arguments.attempts, arguments.only))
 
 

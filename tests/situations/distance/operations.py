@@ -22,6 +22,8 @@ IMAGE_OBJECT_BYTES = 4 << 20
 ATTEMPTS_MAX = 24
 ARCHIVED_FILES = 8
 PAUSE = 6
+# A gateway caches a bucket for less time than this, and forwards the garbage of an index faster.
+SETTLE_SECONDS = 1.2
 
 
 class Operations:
@@ -54,14 +56,15 @@ class Objects(Operations):
 
 
 class Images(Objects):
-    def __init__(self, pool: str) -> None:
+    def __init__(self, pool: str, parent_bytes: int = SMALL) -> None:
+        """The parent has `parent_bytes` at the start of each object."""
         import rbd
 
         super().__init__(pool)
         rbd.RBD().create(self._pool, "parent", 1 << 30, old_format=False)
         with rbd.Image(self._pool, "parent") as parent:
             for number in range(ATTEMPTS_MAX):
-                parent.write(os.urandom(SMALL), number * IMAGE_OBJECT_BYTES)
+                parent.write(os.urandom(parent_bytes), number * IMAGE_OBJECT_BYTES)
             parent.create_snap("base")
             parent.protect_snap("base")
         rbd.RBD().clone(self._pool, "parent", "base", self._pool, "clone")
@@ -90,13 +93,24 @@ class Images(Objects):
     def read_parent(self, number: int) -> Action:
         return lambda: self._clone.read(number * IMAGE_OBJECT_BYTES, SMALL)
 
+    def _read_parent_in(self, size: int, number: int) -> Action:
+        start = number * IMAGE_OBJECT_BYTES
+        return lambda: [self._clone.read(offset, size) for offset in range(start, start + LARGE, size)]
+
+    def read_parent_large(self, number: int) -> Action:
+        return self._read_parent_in(1 << 20, number)
+
+    def read_parent_medium(self, number: int) -> Action:
+        return self._read_parent_in(MEDIUM, number)
+
     def first_write_of_clone(self, number: int) -> Action:
         return self._write(self._clone, number)
 
 
 class Buckets(Operations):
-    def __init__(self, endpoint: Endpoint) -> None:
-        self._s3 = S3Connection(endpoint)
+    def __init__(self, endpoint: Endpoint, other: Endpoint | None = None) -> None:
+        """The gateway `other` stores the keys that the measured one must not have seen."""
+        self._s3, self._other = S3Connection(endpoint), other or endpoint
         self._s3.request("PUT", "/bucket")
         self._keys = 0
         self.overwrite(0)()
@@ -117,6 +131,17 @@ class Buckets(Operations):
         key = self._stored(size)
         return lambda: self._s3.request(method, key)
 
+    def _settle(self) -> None:
+        """Keeps a long preparation from adding round trips: a read waits for the background writes to its leaf."""
+        time.sleep(SETTLE_SECONDS)
+        # This fills the caches of the bucket and the account again.
+        self.overwrite(0)()
+
+    def _stored_elsewhere(self) -> str:
+        S3Connection(self._other).request("PUT", key := self._new_key(), os.urandom(SMALL))
+        self._settle()
+        return key
+
     def put_small(self, number: int) -> Action:
         return self._put(SMALL, self._new_key())
 
@@ -131,6 +156,16 @@ class Buckets(Operations):
 
     def overwrite(self, number: int) -> Action:
         return self._put(SMALL, "/bucket/overwritten")
+
+    def overwrite_unseen(self, number: int) -> Action:
+        """A series of overwrites makes the gateway read the key first."""
+        for _ in range(4):
+            self.overwrite(number)()
+        return self._put(SMALL, self._stored_elsewhere())
+
+    def overwrite_unseen_among_new(self, number: int) -> Action:
+        self._stored(SMALL)
+        return self._put(SMALL, self._stored_elsewhere())
 
     def get_small(self, number: int) -> Action:
         return self._on_stored("GET", SMALL)
@@ -154,6 +189,15 @@ class Buckets(Operations):
 
     def delete(self, number: int) -> Action:
         return self._on_stored("DELETE", SMALL)
+
+    def delete_unseen(self, number: int) -> Action:
+        key = self._stored_elsewhere()
+        return lambda: self._s3.request("DELETE", key)
+
+    def delete_listed(self, number: int) -> Action:
+        action = self.delete_unseen(number)
+        self.list_keys(number)()
+        return action
 
     def _copy(self, size: int) -> Action:
         source, target = self._stored(size), self._new_key()
@@ -190,6 +234,7 @@ class Buckets(Operations):
         self.first_part(number)()
         part = f"<Part><PartNumber>1</PartNumber><ETag>{self._s3.etag}</ETag></Part>"
         body = f"<CompleteMultipartUpload>{part}</CompleteMultipartUpload>".encode()
+        self._settle()
         return lambda: self._s3.request("POST", self._upload_key, body, uploadId=self._upload)
 
 
