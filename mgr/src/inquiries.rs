@@ -14,6 +14,8 @@ use crate::{
 
 /// How often the monitors are asked.
 const INTERVAL: Duration = Duration::from_secs(2);
+/// How often a standby asks while nobody watches its dashboard. A new map or a failed query makes it ask sooner.
+const STANDBY_INTERVAL: Duration = Duration::from_secs(10);
 /// How long one answer may take.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
 /// How often buckets are looked through while a page or Prometheus needs them: it costs a read for each shard of each.
@@ -31,7 +33,11 @@ pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str
         interval.tick().await;
         // A standby asks too: it may be the only manager that is left to report a lost quorum.
         let (now, map) = (boot_clock_now(), cluster.map());
-        let pause = if board.is_watched() { Duration::ZERO } else { map.idle_scan_interval() };
+        let pause = match board.role() {
+            _ if board.is_watched() => Duration::ZERO,
+            Role::Standby => STANDBY_INTERVAL,
+            _ => map.idle_scan_interval(),
+        };
         if pacer.take_due(now, pause, &map.epoch()) {
             note(within(ANSWER_DEADLINE, ask_status(cluster)).await, |standing| {
                 board.set_standing(standing);

@@ -73,6 +73,10 @@ pub(crate) trait Consensus: Send + Sync + 'static {
     /// the call is applied here.
     async fn read_index(&self) -> Result<()>;
 
+    /// Returns when a quorum has confirmed, after the call, that this monitor leads in `term`. It waits for the replies
+    /// to the next heartbeat, and so normally sends nothing of its own.
+    async fn await_heartbeat(&self, term: u64) -> Result<()>;
+
     /// Who leads, now and later.
     fn standing(&self) -> watch::Receiver<Standing>;
 

@@ -21,8 +21,8 @@ use tokio::{
     sync::{mpsc, oneshot},
     time,
 };
-use types::{EntityName, Error, ErrorKind, MonId, Release, Result};
-use wire::{ControlCall, ControlReply};
+use types::{EntityKind, EntityName, Error, ErrorKind, MonId, Release, Result};
+use wire::{ControlCall, ControlReply, ControlRequest};
 
 use crate::{
     consensus::{Consensus, SharedState, Standing},
@@ -57,6 +57,25 @@ pub(crate) struct Inquiry {
     pub answer: oneshot::Sender<ControlReply>,
 }
 
+impl Inquiry {
+    /// Whether a daemon repeats this query for as long as it runs. Nobody waits for such a reply, so the next heartbeat
+    /// confirms it. A confirmation of its own would cost a call to each follower (decision 0823).
+    fn is_poll(&self) -> bool {
+        let ControlCall::Request(ControlRequest::Command(command)) = &self.request else { return false };
+        match command.prefix.as_str() {
+            "auth own-pending-key" => true,
+            "status" | "fs status" => self.asker.kind == EntityKind::Mgr,
+            prefix => prefix.starts_with("mon watch"),
+        }
+    }
+}
+
+/// The asker of an inquiry that has no answer yet.
+struct Waiting {
+    answer: oneshot::Sender<ControlReply>,
+    is_poll: bool,
+}
+
 /// Which machine a task works for. One term may see several: a leader that was cut off for a while begins anew, and what
 /// its former machine proposed must not be taken for the new one's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,7 +104,7 @@ struct Leading {
     reign: Reign,
     term: u64,
     machine: Leader,
-    waiting: BTreeMap<Token, oneshot::Sender<ControlReply>>,
+    waiting: BTreeMap<Token, Waiting>,
     /// Answers for the next confirmation, and those of the one under way.
     unconfirmed: Answers,
     confirming: Option<Answers>,
@@ -220,7 +239,7 @@ impl Desk {
         }
         self.token_next += 1;
         let token = Token(self.token_next);
-        leading.waiting.insert(token, inquiry.answer);
+        leading.waiting.insert(token, Waiting { is_poll: inquiry.is_poll(), answer: inquiry.answer });
         if let Some(census) = inquiry.census {
             self.hear(Event::Census(census));
         }
@@ -375,12 +394,20 @@ impl Desk {
                     let ask_again = lost && is_retry(&reply);
                     if let Some(waiting) = waiting.filter(|_| !ask_again) {
                         // Whoever asked may have given up; then nobody needs the answer.
-                        let _ = waiting.send(reply);
+                        let _ = waiting.answer.send(reply);
                     }
                 }
-                Action::AnswerIfLeading { token, reply } => {
-                    leading.unconfirmed.extend(leading.waiting.remove(&token).map(|waiting| (waiting, reply)));
-                }
+                Action::AnswerIfLeading { token, reply } => match leading.waiting.remove(&token) {
+                    Some(Waiting { answer, is_poll: true }) => {
+                        let (consensus, term) = (Arc::clone(&self.consensus), leading.term);
+                        tokio::spawn(async move {
+                            if consensus.await_heartbeat(term).await.is_ok() {
+                                let _ = answer.send(reply);
+                            }
+                        });
+                    }
+                    waiting => leading.unconfirmed.extend(waiting.map(|waiting| (waiting.answer, reply))),
+                },
             }
         }
         self.confirm();

@@ -4,8 +4,8 @@
 //! majority of the old generation returned, it could elect a leader and accept commands that the cluster never sees. Two
 //! checks prevent that:
 //!
-//! 1. A monitor asks the others for their generation before it serves, and periodically afterwards. If another generation
-//!    has a newer map, the monitor retires permanently.
+//! 1. A monitor asks the others for their generation before it serves, and periodically while it has no leader, or leads
+//!    and a member is silent. If another generation has a newer map, the monitor retires permanently.
 //! 2. A leader that sees an OSD with a map far ahead of its own refuses all requests for as long as that OSD calls. This
 //!    covers the case in which the new monitors are unreachable.
 
@@ -23,7 +23,7 @@ use wire::{ControlCall, ControlRequest};
 
 use crate::{
     calls::{Calls, ask_each},
-    consensus::SharedState,
+    consensus::{Consensus, SharedState},
 };
 
 /// The method by which one monitor requests another's [`Generation`].
@@ -69,9 +69,20 @@ pub(crate) async fn find_successor(
 }
 
 /// Resolves, with the reason, once another generation has replaced this monitor.
-pub(crate) async fn superseded(calls: &Arc<dyn Calls>, shared: &SharedState, own_address: SocketAddr) -> String {
+pub(crate) async fn superseded(
+    calls: &Arc<dyn Calls>,
+    consensus: &dyn Consensus,
+    shared: &SharedState,
+    own_address: SocketAddr,
+) -> String {
     loop {
         platform::pause(POLL_INTERVAL).await;
+        // A member that replies to the leader is of its generation. A follower asks once its leader has retired.
+        let (leader, members) = (consensus.standing().borrow().leader, consensus.members());
+        let all_reply = members.voters.iter().chain(members.learners.keys()).all(|id| members.answering.contains(id));
+        if leader.is_some() && all_reply {
+            continue;
+        }
         if let Some(reason) = find_successor(calls, shared, own_address, &[]).await {
             return reason;
         }

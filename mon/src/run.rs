@@ -220,7 +220,7 @@ impl Part<'_> {
                     () = consensus.lost_entries() => {
                         Ok(Ended::Retired("its store no longer has log entries that it acknowledged".to_owned()))
                     }
-                    reason = superseded(&client, &shared, own.address) => Ok(Ended::Retired(reason)),
+                    reason = superseded(&client, &*consensus, &shared, own.address) => Ok(Ended::Retired(reason)),
                     error = follow_cluster_keys(&shared, keys) => Err(error.into()),
                     Err(error) = follow_gate(&shared, folder) => Err(error.into()),
                     departure = departure(Arc::clone(&consensus), Arc::clone(&client), own, seat) => match departure {

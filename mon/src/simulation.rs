@@ -360,6 +360,32 @@ fn a_follower_that_misses_heartbeats_does_not_depose_the_leader() {
 }
 
 #[test]
+fn a_leader_that_is_cut_off_does_not_reply_to_a_poll() {
+    for_each_seed(0..count(4, 100), |seed| {
+        world::play(seed, 3, async |world| {
+            operator_of_settled(world).await?;
+            let (old, _) = leadership(world)?;
+            // The number selects the monitor that the client asks first.
+            let mut daemon = Client::new(world, 3 * world.next_client() + old, SeededRandom::new(seed));
+            let mut leader_in_reply = async || {
+                let output = daemon.carry_out("mon watch agent h1").await?.output;
+                let reply: serde_json::Value = serde_json::from_slice(&output).map_err(|error| error.to_string())?;
+                Ok::<_, String>(reply["leader"] == world.places[old].own.name)
+            };
+            let before = leader_in_reply().await?;
+            for other in [(old + 1) % 3, (old + 2) % 3] {
+                world.lines.cut(old, other);
+                world.lines.cut(other, old);
+            }
+            match (before, leader_in_reply().await?) {
+                (true, false) => Ok(()),
+                seen => Err(format!("whether the replies before and after the cut name the old leader: {seen:?}")),
+            }
+        });
+    });
+}
+
+#[test]
 fn a_follower_whose_disk_hangs_sends_its_clients_away_and_leaves_the_quorum() {
     for_each_seed(0..count(2, 50), |seed| {
         world::play(seed, 3, async |world| {

@@ -229,7 +229,9 @@ impl Worker {
                 }
                 Action::PaddedPing { to, address, nonce, ping } => {
                     let message = Message::Ping(ping);
-                    let encoded = encode_padded_message(&message, heartbeat_padding_bytes());
+                    // One full packet tests the link. Without a route, the send fails and reports the cause.
+                    let packet_bytes = net::mtu_towards(address).unwrap_or(usize::MAX);
+                    let encoded = encode_padded_message(&message, heartbeat_padding_bytes().min(packet_bytes));
                     self.peers.send(now, (to, nonce), address, (message, encoded), &mut self.ready);
                 }
                 Action::PaddedPong { session, pong } => {

@@ -37,6 +37,6 @@ pub use key_file::KeyFile;
 pub use key_source::ChangingKeys;
 pub use limits::ConnectionLimits;
 #[doc(hidden)]
-pub use own_address::{lacks_address, local_address_towards};
+pub use own_address::{lacks_address, local_address_towards, mtu_towards};
 pub use socket::listen;
 pub use visitors::{VisitorCounts, Visitors};

@@ -174,6 +174,8 @@ impl Release {
     /// - The pool flags `nopgchange` and `nosizechange`.
     /// - `chattr`.
     /// - Subvolume groups.
+    /// - The journal positions by which a mount notices a reverted volume.
+    /// - Rarer reports of idle OSDs, in a cluster of 300 or more.
     ///
     /// These limits last until the named program is upgraded, or the gate is raised:
     ///

@@ -51,6 +51,10 @@ impl Consensus for Alone {
         Ok(())
     }
 
+    async fn await_heartbeat(&self, _term: u64) -> Result<()> {
+        Ok(())
+    }
+
     fn standing(&self) -> watch::Receiver<Standing> {
         self.standing.subscribe()
     }

@@ -22,7 +22,7 @@ use openraft::{
     raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotResponse},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use tokio::time::Instant;
+use tokio::{sync::watch, time::Instant};
 use types::{Error, MonGroup, MonId, Result};
 use wire::{ControlReply, ControlRequest};
 
@@ -85,6 +85,8 @@ pub(super) struct Contacts {
     last: Mutex<BTreeMap<u64, Instant>>,
     /// When each follower last replied to an append of this monitor.
     acknowledged: Mutex<BTreeMap<u64, Instant>>,
+    /// The term and the start of the newest append that each follower has accepted as its leader's.
+    followed: watch::Sender<BTreeMap<u64, (u64, Instant)>>,
     /// The term in which this monitor leads, if no majority follows it any more.
     majority_lost_in: Mutex<Option<u64>>,
     led: Mutex<Option<Instant>>,
@@ -168,6 +170,22 @@ impl Contacts {
         acknowledged.iter().filter(|(_, at)| at.elapsed() <= age).map(|(member, _)| *member).collect()
     }
 
+    /// Waits until the followers that have accepted an append of `term` sent after `since` are enough.
+    pub async fn wait_for_followers(&self, term: u64, since: Instant, are_enough: impl Fn(BTreeSet<u64>) -> bool) {
+        let is_proof = |(followed, sent): &(u64, Instant)| *followed == term && *sent > since;
+        let is_confirmed = |all: &BTreeMap<u64, (u64, Instant)>| {
+            are_enough(all.iter().filter(|(_, append)| is_proof(append)).map(|(member, _)| *member).collect())
+        };
+        self.followed.subscribe().wait_for(is_confirmed).await.map(drop).expect("the sender is part of `self`");
+    }
+
+    fn note_followed(&self, member: u64, append: (u64, Instant)) {
+        self.followed.send_modify(|all| {
+            let newest = all.entry(member).or_insert(append);
+            *newest = append.max(*newest);
+        });
+    }
+
     /// Members that answered within this time.
     pub fn within(&self, age: Duration) -> BTreeSet<MonId> {
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -220,6 +238,7 @@ impl Connection {
             Some(FollowerLog::Acknowledged(vote, position)) if vote == rpc.vote => position,
             _ => None,
         };
+        let sent = Instant::now();
         let response = self.call(APPEND, rpc, ttl).await?;
         self.contacts.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
         match response {
@@ -233,6 +252,9 @@ impl Connection {
                 return Err(self.report_loss(ttl).await);
             }
             _ => {}
+        }
+        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            self.contacts.note_followed(member, (rpc.vote.leader_id.term, sent));
         }
         Ok(response)
     }

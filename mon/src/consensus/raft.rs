@@ -33,7 +33,7 @@ use types::{ClusterTime, Epoch, Error, ErrorKind, MonId, Result, TimeReading};
 
 use super::{
     Consensus, Standing, Voters,
-    elections::{Elections, KEEPALIVE, Keepalive},
+    elections::{Elections, KEEPALIVE, Keepalive, is_majority},
     encoding::encode,
     first_election::{Claim, FirstElection, Prospect},
     handover::{Handover, SYNC_TIME, SyncTimes},
@@ -66,6 +66,9 @@ const LEADER_LOST_AFTER: Duration = QUORUM_LOST_AFTER;
 const CONTACT_LOST_AFTER: Duration = Duration::from_millis(2000);
 /// A candidate calls the other voters once per election, so it needs longer to call one of them silent.
 const VOTER_SILENT_AFTER: Duration = Duration::from_secs(6);
+
+/// Longer than the time between two heartbeats and a round trip, unless a slow disk holds the heartbeats back.
+const HEARTBEAT_WAIT_MAX: Duration = Duration::from_millis(750);
 
 /// For another member to answer a question that its disk has no part in.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -437,6 +440,21 @@ impl Consensus for RaftConsensus {
 
     async fn read_index(&self) -> Result<()> {
         self.raft.ensure_linearizable().await.map(drop).map_err(|error| not_leading(&error))
+    }
+
+    async fn await_heartbeat(&self, term: u64) -> Result<()> {
+        let (since, metrics) = (time::Instant::now(), self.raft.metrics());
+        let is_quorum = |mut members: BTreeSet<u64>| {
+            members.insert(self.id.0);
+            is_majority(&metrics.borrow().membership_config, &members)
+        };
+        // The only voter needs no reply, but the library must say that it still leads.
+        let followed = self.contacts.wait_for_followers(term, since, is_quorum);
+        if is_quorum(BTreeSet::new()) || time::timeout(HEARTBEAT_WAIT_MAX, followed).await.is_err() {
+            self.read_index().await?;
+        }
+        let is_same_term = metrics.borrow().current_term == term;
+        if is_same_term { Ok(()) } else { Err(not_leading(&"its term has ended")) }
     }
 
     fn voters(&self) -> Voters {

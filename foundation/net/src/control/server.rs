@@ -27,7 +27,7 @@ use super::{
     incoming::{Guest, incoming, stops},
     sealed::{Purpose, SEALED_HEAD_BYTES, seal},
     sessions::{Doubt, ServerSession, Sessions},
-    transport::{CONNECTION_WINDOW_BYTES, PING_TIMEOUT, Pings, STREAM_WINDOW_BYTES},
+    transport::{CONNECTION_WINDOW_BYTES, Pings, STREAM_WINDOW_BYTES},
 };
 use crate::{
     ClientAccess, ConnectionLimits, Identity, Refusal, RefusalReason, Visitors,
@@ -107,7 +107,7 @@ impl ControlServer {
         };
         let router = Server::builder()
             .http2_keepalive_interval(Some(Pings::Rare.interval()))
-            .http2_keepalive_timeout(Some(PING_TIMEOUT))
+            .http2_keepalive_timeout(Some(Pings::Rare.timeout()))
             .max_concurrent_streams(STREAMS_MAX)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

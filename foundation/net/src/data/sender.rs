@@ -39,8 +39,8 @@ use super::{
     stream::WriteStream,
 };
 
-/// Something is written at least so often.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// Something is written at least so often. The peer waits five seconds, so a keep-alive may be three seconds late.
+const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// How long a closing session may take to write what is queued.
 const CLOSING_TIMEOUT: Duration = Duration::from_secs(5);
 /// Bytes of clients' operations that wait to be written: two of the largest.

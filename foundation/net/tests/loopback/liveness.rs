@@ -90,10 +90,11 @@ fn the_kernel_watches_both_ends_of_a_connection() {
         let sockets = sockets_of(server);
         assert_eq!(sockets.len(), 2);
         for descriptor in sockets {
+            let is_client = getpeername::<SockaddrIn>(descriptor).map(SocketAddr::from) == Ok(server);
             // SAFETY: only this thread's runtime can close the socket, and it does not run during the loop.
             let socket = unsafe { BorrowedFd::borrow_raw(descriptor) };
             assert_eq!(getsockopt(&socket, sockopt::KeepAlive), Ok(true));
-            assert_eq!(getsockopt(&socket, sockopt::TcpKeepIdle), Ok(3));
+            assert_eq!(getsockopt(&socket, sockopt::TcpKeepIdle), Ok(if is_client { 3 } else { 15 }));
             assert_eq!(getsockopt(&socket, sockopt::TcpKeepInterval), Ok(1));
             assert_eq!(getsockopt(&socket, sockopt::TcpUserTimeout), Ok(5000));
         }

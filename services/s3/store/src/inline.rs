@@ -24,7 +24,8 @@ use client::{
 };
 use replies::pool::Df;
 use serde::{Deserialize, Serialize};
-use types::{PoolId, Release};
+use telemetry::clock::boot_clock_now;
+use types::{PoolId, Release, Time};
 
 use crate::{
     Storage,
@@ -40,6 +41,8 @@ const TINY_BYTES: u64 = 256;
 /// The unit in which OSDs allocate space.
 const BLOCK_BYTES: u64 = 4 << 10;
 const REVIEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Reviews continue for this long after a write, because the statistics lag. After that, one runs in this interval.
+const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// Without a quorum, a review does not end.
 const REVIEW_TIME_MAX: Duration = Duration::from_secs(30);
 /// A default metadata partition has 1 GiB plus 2 % of its disk. The automatic limit takes this much of the first part.
@@ -80,6 +83,8 @@ pub struct Inlining {
     object_bytes: AtomicU64,
     is_at_limit: AtomicBool,
     is_reviewed: AtomicBool,
+    /// Whether a write has asked for the limit since the last review.
+    is_used: AtomicBool,
 }
 
 impl Inlining {
@@ -90,6 +95,7 @@ impl Inlining {
             object_bytes: 0.into(),
             is_at_limit: false.into(),
             is_reviewed: false.into(),
+            is_used: false.into(),
         }
     }
 
@@ -128,6 +134,7 @@ fn break_even_bytes(parity_shards: u32, stripe_unit: u32, replicas: u32) -> u64 
 impl Storage {
     /// The size up to which the data of this new object may be inline.
     pub(crate) fn inline_bytes_max(&self, object: &Version) -> u64 {
+        self.inlining.is_used.store(true, Relaxed);
         let map = self.cluster.map();
         let pool = map.pools.get(&object.placement.pool.map_or(self.pools.data.id(), PoolId));
         // Inline data would evade the pool's quota.
@@ -198,10 +205,28 @@ impl Storage {
         Ok(object_bytes)
     }
 
-    /// Repeats the review. After a failure, the last decision stays.
+    /// Repeats the review, rarely while objects are inline and nothing is written. After a failure, the last decision
+    /// stays.
     pub(crate) async fn follow_inlining(&self) {
+        let mut used_at = None;
+        // When the last review has allowed inline objects in full, and with which options.
+        let mut allowed: Option<(Time, InlineOptions)> = None;
         loop {
-            if let Some(Err(error)) = within(REVIEW_TIME_MAX, self.review_inlining()).await {
+            let now = boot_clock_now();
+            if self.inlining.is_used.swap(false, Relaxed) {
+                used_at = Some(now);
+            }
+            let review = async {
+                let options = *self.inlining.options.read().await?;
+                let is_recent = |at: Time| now.since(at) < IDLE_AFTER;
+                if used_at.is_some_and(is_recent) || !allowed.is_some_and(|(at, old)| is_recent(at) && old == options) {
+                    allowed = None;
+                    let is_allowed = self.review_inlining().await? > 0 && self.inlining.is_at_limit() == Some(false);
+                    allowed = is_allowed.then_some((now, options));
+                }
+                Ok::<(), Error>(())
+            };
+            if let Some(Err(error)) = within(REVIEW_TIME_MAX, review).await {
                 tracing::warn!(%error, "cannot decide whether small objects are stored inline");
             }
             pause(REVIEW_INTERVAL).await;

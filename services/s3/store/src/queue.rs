@@ -122,6 +122,11 @@ impl Queue {
         self.polls[usize::from(partition.0)].fetch_min(due_ms, Relaxed);
     }
 
+    /// Whether a task may be due at `due_ms`, by what [`Self::poll`] knows. It reads nothing.
+    pub fn may_have_due(&self, due_ms: u64) -> bool {
+        !self.table.is_partitioned() || self.polls.iter().any(|first| first.load(Relaxed) <= due_ms)
+    }
+
     /// Adds tasks of at most 120 KiB each. After an error, some of them may have been added.
     ///
     /// Works on a full cluster, because deletions need their tasks.

@@ -222,9 +222,13 @@ impl<'a> Collection<'a> {
     pub async fn early(&self) -> Result<bool> {
         let queue = &self.storage.garbage;
         let now = queue.now_ms();
+        let last_ms = now + GRACE_MS - SHORT_GRACE_MS;
+        if !queue.may_have_due(last_ms) {
+            return Ok(false);
+        }
         // An earlier task may be leased.
         let after = queue.position(now + LEASE_MS + CLOCK_ERROR_MS);
-        let tasks = queue.due(now + GRACE_MS - SHORT_GRACE_MS, &after, TASKS_AT_ONCE).await?;
+        let tasks = queue.due(last_ms, &after, TASKS_AT_ONCE).await?;
         if tasks.is_empty() || !self.is_space_short().await? {
             return Ok(false);
         }
