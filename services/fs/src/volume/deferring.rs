@@ -219,6 +219,12 @@ impl Volume {
         {
             return Ok(response);
         }
+        if let Operation::SetAttr { ino, changes, .. } = &operation
+            && changes.mtime.is_some()
+        {
+            // The MDS will recall the write grant. The flush need not wait for that round trip.
+            self.start_flush(&mut self.lock(), *ino);
+        }
         self.call(0, caller, operation).await
     }
 
