@@ -160,11 +160,12 @@ pub(crate) async fn help(call: &Call<'_>, cluster: &Cluster) -> Result<()> {
     let table: Vec<Value> = cluster.command_as("get_command_descriptions", CommandArguments::new()).await?;
     let wanted = words.join(" ");
     let begins = |prefix: &str| prefix == wanted || prefix.starts_with(&format!("{wanted} "));
-    let (mut rows, mut lines) = (Vec::new(), String::new());
+    let (mut rows, mut described, mut lines) = (Vec::new(), Vec::new(), String::new());
     for row in table {
         let Description { prefix, usage, help, .. } = parse(&row)?;
         if begins(&prefix) {
             lines += &format!("ika {usage}\n    {help}\n");
+            described.push(prefix);
             rows.push(row);
         }
     }
@@ -174,7 +175,8 @@ pub(crate) async fn help(call: &Call<'_>, cluster: &Cluster) -> Result<()> {
         }
         return Err(Error::not_found(format!("no command begins with `{wanted}`; `ika help` lists all commands")));
     }
-    console.show(|| lines, || Value::Array(rows))
+    let further = || commands.map(|all| offline::further_commands(&all(), words, &described)).unwrap_or_default();
+    console.show(|| lines + further().as_str(), || Value::Array(rows))
 }
 
 /// `ika mon backup FILE`: the file is new, whole on disk when this returns, and for nobody else to read.

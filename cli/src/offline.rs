@@ -62,6 +62,22 @@ pub(crate) fn help(all: &Command, words: &[&str]) -> Result<String> {
     Ok(command.clone().render_long_help().to_string())
 }
 
+/// Lists the commands below the words that the monitors have not `described`, because the program runs them itself.
+pub(crate) fn further_commands(all: &Command, words: &[&str], described: &[String]) -> String {
+    let (family, []) = descend(all, words) else { return String::new() };
+    let mut lines = String::new();
+    for command in family.get_subcommands().filter(|command| !command.is_hide_set() && command.get_name() != "help") {
+        let path = [words, &[command.get_name()]].concat();
+        let name = path.join(" ");
+        if !command.has_subcommands() && !described.contains(&name) {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            lines += &format!("ika {name} ...\n    {about}\n");
+        }
+        lines += &further_commands(all, &path, described);
+    }
+    lines
+}
+
 /// The error for words that name no command of this tree. It suggests the closest command, if one is close.
 pub fn unknown_command(all: &Command, words: &[String]) -> Error {
     unknown(all, &words.iter().map(String::as_str).collect::<Vec<_>>())
@@ -103,6 +119,18 @@ fn closest_subcommand<'t>(family: &'t Command, word: &str) -> Option<&'t Command
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_help_of_a_family_includes_the_commands_that_the_monitors_lack() {
+        let snapshot = Command::new("snapshot").subcommand(Command::new("create").about("Take a snapshot"));
+        let fs = [Command::new("ls"), Command::new("old").hide(true), snapshot];
+        let mut all = Command::new("ika").subcommand(Command::new("fs").subcommands(fs));
+        all.build();
+        let further = |words: &[&str]| further_commands(&all, words, &["fs ls".to_owned()]);
+        assert_eq!(further(&["fs"]), "ika fs snapshot create ...\n    Take a snapshot\n");
+        assert_eq!(further(&["fs", "ls"]), "");
+        assert_eq!(further(&["fs", "newer"]), "");
+    }
 
     #[test]
     fn words_are_checked_against_the_tree() {
