@@ -47,6 +47,7 @@ mod ownership;
 mod peers;
 mod pool_settings;
 mod presence;
+mod reverts;
 mod session;
 mod sharing;
 mod spec;

@@ -185,6 +185,7 @@ impl Session {
                 let mut map = ObjectMap::read(&location.map(), &ALL_OBJECTS).await?;
                 map.forget_snapshots(state.header.sequence);
                 *locked(&self.object_map) = map;
+                self.recent_writes.clear();
             }
             Step::Ask(owner) => {
                 return Ok(match self.location.ask(owner, &Message::Release { owner }).await? {

@@ -30,6 +30,7 @@ use crate::{
     peers::{self, Delegated},
     pool_settings,
     presence::presence_timeout,
+    reverts::RecentWrites,
     tasks::locked,
     throttle::Throttle,
     view::View,
@@ -78,6 +79,7 @@ pub(crate) struct Session {
     /// Valid while this client owns the lock.
     pub object_map: Mutex<ObjectMap>,
     pub object_locks: ObjectLocks,
+    pub recent_writes: RecentWrites,
     pub gateways: Gateways,
     /// Shared by data changes, and held exclusively by changes of the size, the snapshot context or the parent.
     pub quiesce: Arc<RwLock<()>>,
@@ -222,6 +224,7 @@ impl Session {
             ownership: Mutex::default(),
             object_map: Mutex::default(),
             object_locks: ObjectLocks::default(),
+            recent_writes: RecentWrites::default(),
             gateways: Gateways::new(header_timeout),
             quiesce: Arc::default(),
             delegated: Mutex::default(),

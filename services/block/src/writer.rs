@@ -83,6 +83,11 @@ impl Writer {
         self.permit.session()
     }
 
+    /// Whether other clients may be writing too.
+    pub fn is_shared(&self) -> bool {
+        self.permit.is_shared()
+    }
+
     pub fn layout(&self) -> Layout {
         self.state.head.layout
     }
@@ -125,7 +130,7 @@ impl Writer {
             let _shared = object.lock.read().await;
             if self.is_writable(index) {
                 let guard = if self.inherits(index) || !replaces { if_existing() } else { OpBuilder::new() };
-                if self.apply(index, write(guard)).await? {
+                if self.store(index, write(guard)).await? {
                     return Ok(());
                 }
             }
@@ -147,13 +152,13 @@ impl Writer {
             let is_written = match prepare.await? {
                 // The write needs an existing object, so it has no effect if it overtakes the copy or the copy fails.
                 (Some(copy), guard) => {
-                    let both = join(self.store_copy(index, copy), self.apply(index, write(guard)));
+                    let both = join(self.store_copy(index, copy), self.store(index, write(guard)));
                     let (copied, is_written) = Box::pin(both).await;
                     copied.and(is_written)?
                 }
                 (None, guard) => {
                     let _shared = exclusive.downgrade();
-                    self.apply(index, write(guard)).await?
+                    self.store(index, write(guard)).await?
                 }
             };
             if is_written {
@@ -173,7 +178,7 @@ impl Writer {
             return Ok(Some(range.start + mismatch as u64));
         }
         self.prepare(index, false).await?;
-        self.apply(index, OpBuilder::new().write_at(self.layout().within(index, range).start, data)).await?;
+        self.store(index, OpBuilder::new().write_at(self.layout().within(index, range).start, data)).await?;
         Ok(None)
     }
 
@@ -387,12 +392,27 @@ impl Writer {
 
     /// Runs an operation on a data object with the snapshot context. Returns false if it needs an absent object.
     pub async fn apply(&self, index: u64, operation: OpBuilder) -> Result<bool> {
+        self.check_recent_writes(index).await?;
+        self.session().recent_writes.forget(index);
+        Ok(self.operate(index, operation).await?.is_some())
+    }
+
+    /// Applies a write of data, and remembers the object's new version.
+    async fn store(&self, index: u64, write: OpBuilder) -> Result<bool> {
+        self.check_recent_writes(index).await?;
+        let version = self.operate(index, write).await?;
+        Ok(version.inspect(|version| self.session().recent_writes.note(index, *version)).is_some())
+    }
+
+    /// Returns the object's new version.
+    async fn operate(&self, index: u64, operation: OpBuilder) -> Result<Option<u64>> {
         let session = self.session();
         // A sync that returns with a snapshot of its machine's memory still counts itself as the lock's owner.
         let is_of_a_sync = session.overrides_protection && self.state.header.write_protected;
         let operation = if is_of_a_sync { operation.order_with_snapshots() } else { operation };
         let outcome = session.location.data_object(&self.state.data, index).operate(operation).await;
-        Ok(session.check_write(if_exists(outcome))?.is_some())
+        let version = session.check_write(if_exists(outcome))?.map(|reply| reply.user_version);
+        self.check_recent_writes(index).await.map(|()| version)
     }
 
     /// Whether the clone's snapshots need the parent's data before an object is replaced. A lost object stays lost there.

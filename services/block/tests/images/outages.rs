@@ -160,3 +160,36 @@ async fn an_image_ends_when_its_header_returns_to_an_earlier_state() {
     assert!(error.message.contains("earlier state"), "{error}");
     image.write(0, filled(2, OBJECT)).await.unwrap_err();
 }
+
+#[tokio::test]
+async fn an_image_ends_when_a_cluster_with_the_same_map_has_lost_its_writes() {
+    let mut rig = Rig::start().await;
+    rig.cluster.wait_for(|map| map.creating_pgs.is_empty()).await.unwrap();
+    let mut images = Vec::new();
+    for name in ["overwritten", "extended", "shared", "intact"] {
+        let image = rig.create(name, 3).await;
+        if name == "shared" {
+            share(&image).await;
+        }
+        image.write(0, filled(1, OBJECT)).await.unwrap();
+        images.push(image);
+    }
+    let intact = images.pop().unwrap();
+    intact.write(OBJECT, filled(1, OBJECT)).await.unwrap();
+    intact.discard(OBJECT, OBJECT).await.unwrap();
+    let machine = rig.memory.machine_snapshot().await;
+    for (image, offset) in images.iter().zip([0, OBJECT, 0]) {
+        image.write(offset, filled(2, OBJECT)).await.unwrap();
+    }
+
+    rig.memory.revert(&machine).await.unwrap();
+    intact.write(2 * OBJECT, filled(3, OBJECT)).await.unwrap();
+    let cluster = rig.memory.connect().await.unwrap();
+    for image in images {
+        let error = image.write(0, filled(3, OBJECT)).await.unwrap_err();
+        assert!(error.message.contains("lost acknowledged writes"), "{}: {error}", image.spec());
+        assert!(!image.is_usable());
+        let stored = Image::open(&cluster, image.spec(), &OpenOptions::read_only()).await.unwrap();
+        assert_same(&content(&stored).await, &[filled(1, OBJECT), filled(0, 2 * OBJECT)].concat(), &image.spec().image);
+    }
+}
