@@ -74,6 +74,8 @@ pub(crate) struct Notes {
     /// Whether the request is a call of S3 Control.
     pub is_control: bool,
     pub waiting: Waiting,
+    /// Whether the operation has been allowed to send a commit.
+    pub may_have_committed: bool,
     /// Only if traced: the bucket and the key in the address, each of which may be empty.
     pub target: Option<(String, String)>,
     /// Only if traced: the reason for the latest denial, which the reply must not reveal.
@@ -91,7 +93,11 @@ impl Exchange {
 
     /// Fails if the client may have repeated its request elsewhere. See [`s3_store::objects::Actor::check_waiting`].
     pub fn check_waiting(&self) -> StoreResult<()> {
-        let is_over = self.note(|notes| notes.waiting.is_over(telemetry::clock::boot_clock_now()));
+        let is_over = self.note(|notes| {
+            let is_over = notes.waiting.is_over(telemetry::clock::boot_clock_now());
+            notes.may_have_committed |= !is_over;
+            is_over
+        });
         if is_over { Err(StoreError::Busy) } else { Ok(()) }
     }
 

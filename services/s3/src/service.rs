@@ -34,11 +34,11 @@ use s3_http::{
     errors::{access_denied, internal_error, refuse},
     parameters::{self, Accepted},
 };
-use s3_store::timers::pause;
+use s3_store::{StoreError, timers::pause};
 use s3s::{S3, S3Error, S3ErrorCode, S3Request, S3Response, S3Result, dto};
 use telemetry::clock::boot_clock_now;
 
-use crate::{errors::of_store, gateway::Gateway, request::Request};
+use crate::{errors::of_store, gateway::Gateway, request::Request, waiting::unless_commit_is_late};
 
 /// Spreads the three attempts of an SDK over the half minute in which the space of deleted data returns.
 const SPACE_WAIT: Duration = Duration::from_secs(18);
@@ -72,7 +72,12 @@ impl Service {
                 }
                 self.authorize(&request, operation).await?;
                 let ticket = self.gateway.storage.admission.admit(request.user.flow()).await.map_err(of_store)?;
-                let task = tokio::spawn(ticket.run(execution));
+                let (gateway, running) = (Arc::clone(&self.gateway), Arc::clone(&request));
+                let task = tokio::spawn(ticket.run(async move {
+                    let is_cut_off = || !gateway.storage.intents.reaches_cluster();
+                    let outcome = unless_commit_is_late(&running.exchange, is_cut_off, execution).await;
+                    outcome.unwrap_or_else(|| Err(of_store(StoreError::Busy)))
+                }));
                 request.conclude(task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, operation, "a request's task failed");
                     Err(internal_error())

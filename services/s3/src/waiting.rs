@@ -2,6 +2,9 @@
 //!
 //! A client that has stopped waiting may repeat its request through another gateway, and then change the same key again.
 //! The first request must not take effect after that, so an operation checks this state before each commit.
+//!
+//! A commit is conditional, but its condition can hold again, as when another gateway has stored and deleted a new key. So a
+//! gateway that is cut off also cancels the commits that it would otherwise send again when its link returns.
 
 use std::time::Duration;
 
@@ -73,6 +76,27 @@ pub(crate) async fn while_client_waits<T>(exchange: &Exchange, reply: impl Futur
     reply
 }
 
+/// Runs an operation, and drops it if it may have a commit in flight while the wait is over and the gateway is cut off.
+///
+/// That acts like a crash: the operation's data stays, with its write-intent record, for a later orphan scan.
+pub(crate) async fn unless_commit_is_late<T>(
+    exchange: &Exchange,
+    is_cut_off: impl Fn() -> bool,
+    operation: impl Future<Output = T>,
+) -> Option<T> {
+    let is_late = || exchange.note(|notes| notes.may_have_committed && notes.waiting.is_over(boot_clock_now()));
+    let watch = async {
+        while !(is_late() && is_cut_off()) {
+            pause(CONFIRM_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        outcome = operation => Some(outcome),
+        () = watch => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
@@ -86,6 +110,23 @@ mod tests {
         let thawed = limit + Duration::from_millis(1);
         assert!(waiting.is_over(thawed));
         assert_eq!(waiting.then(thawed, Waiting::Confirmed(thawed)), Waiting::Over);
+    }
+
+    #[tokio::test]
+    async fn only_a_commit_without_a_client_is_dropped_and_only_on_a_gateway_that_is_cut_off() {
+        for case in 0..8 {
+            let [has_begun_commit, has_disconnected, is_cut_off] = [1, 2, 4].map(|bit| case & bit != 0);
+            let exchange = Exchange::default();
+            if has_begun_commit {
+                exchange.check_waiting().unwrap();
+            }
+            if has_disconnected {
+                assert!(while_client_waits(&exchange, std::future::pending::<()>()).now_or_never().is_none());
+                exchange.check_waiting().unwrap_err();
+            }
+            let outcome = unless_commit_is_late(&exchange, || is_cut_off, std::future::pending::<()>()).now_or_never();
+            assert_eq!(outcome, (case == 7).then_some(None), "case {case}");
+        }
     }
 
     #[tokio::test]
