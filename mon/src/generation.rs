@@ -78,7 +78,9 @@ pub(crate) async fn superseded(
     loop {
         platform::pause(POLL_INTERVAL).await;
         // A member that replies to the leader is of its generation. A follower asks once its leader has retired.
-        let (leader, members) = (consensus.standing().borrow().leader, consensus.members());
+        let leader = consensus.standing().borrow().leader;
+        // This reads the standing too. Within the borrow above, it would deadlock with a writer that waits.
+        let members = consensus.members();
         let all_reply = members.voters.iter().chain(members.learners.keys()).all(|id| members.answering.contains(id));
         if leader.is_some() && all_reply {
             continue;
