@@ -220,6 +220,7 @@ class Buckets(Operations):
 
     def _part(self, part: int) -> Action:
         body = os.urandom(MEDIUM)
+        self._settle()
         return lambda: self._s3.request("PUT", self._upload_key, body, partNumber=str(part), uploadId=self._upload)
 
     def first_part(self, number: int) -> Action:
