@@ -109,8 +109,15 @@ impl Collector {
         let mut has_changed = now.since(self.reported_at) > REPORT_AGE_MAX
             || self.osds.get(&reporter).is_none_or(|before| before.what != report.osd);
         for pg in report.pgs {
+            let known = self.pgs.get(&pg.pg);
+            // A former primary may have the new map late, and the present one does not soon repeat its report.
+            if known.is_some_and(|(osd, known)| {
+                *osd != reporter && known.what.epoch > pg.epoch && now.since(known.at) <= REPORT_AGE_MAX
+            }) {
+                continue;
+            }
             // Counters begin anew with each primary; the first report of one has no "before".
-            let before = self.pgs.get(&pg.pg).filter(|(osd, _)| *osd == reporter);
+            let before = known.filter(|(osd, _)| *osd == reporter);
             has_changed |= before.is_none_or(|(_, before)| before.what != pg);
             if let Some((_, before)) = before {
                 add(progress.entry(pg.pg.pool).or_default(), &difference(&before.what.io, &pg.io));
@@ -144,13 +151,11 @@ impl Collector {
             && now.since(self.reported_at) <= REPORT_AGE_MAX
     }
 
-    /// Whether a PG's report still holds. An OSD repeats that of a healthy PG only once in `idle_interval`.
+    /// Whether a PG's report still holds. An OSD repeats an unchanged report only once in `idle_interval`.
     fn is_fresh(&self, now: Time, report: &Reported<PgStatistics>, idle_interval: Duration) -> bool {
         let age = now.since(report.at);
         age <= REPORT_AGE_MAX
-            || (report.what.state.is_healthy()
-                && age <= REPORT_AGE_MAX + idle_interval
-                && now.since(self.reported_at) <= REPORT_AGE_MAX)
+            || (age <= REPORT_AGE_MAX + idle_interval && now.since(self.reported_at) <= REPORT_AGE_MAX)
     }
 
     /// What is known now, of what the map says there is.

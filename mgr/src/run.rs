@@ -308,15 +308,16 @@ async fn beat(
             let sending = async {
                 if has_gate { updates.send(&figures, &scope, call).await } else { Err(wire::unknown_message()) }
             };
-            let computing_time = boot_clock_now().since(now);
             match with_beacons(control, &plain_beacon, sending).await {
                 Ok(()) => board.acknowledged_digests.increment(),
                 Err(error) if wire::is_unknown_message(&error) => digest = Some(Box::new(shortened(&figures.digest))),
                 Err(error) => tracing::info!(%error, "cannot send the PG statistics to the monitors"),
             }
             // With very many PGs that are not clean, one digest after the other would leave no time for their reports.
-            if !map.idle_interval().is_zero() && computing_time > BEACON_INTERVAL / 2 {
-                rest_until = boot_clock_now() + computing_time.min(ANSWER_DEADLINE);
+            // The time of sending counts too, because the leader spends it on the same rows.
+            let digest_time = boot_clock_now().since(now);
+            if map.paces_reports() && digest_time > BEACON_INTERVAL / 2 {
+                rest_until = boot_clock_now() + digest_time.min(ANSWER_DEADLINE);
             }
         } else {
             (mapping, computed) = (None, None);

@@ -48,8 +48,7 @@ impl HomeMonitor {
     }
 
     pub fn follow(&self, map: &ClusterMap) {
-        let is_large = !map.idle_interval().is_zero();
-        self.set_candidates(map.monitor_addresses().filter(|_| is_large).collect());
+        self.set_candidates(map.monitor_addresses().filter(|_| map.paces_reports()).collect());
     }
 
     fn set_candidates(&self, candidates: Vec<SocketAddr>) {

@@ -10,7 +10,7 @@ use std::{
 };
 
 use auth::ServiceKeys;
-use map::{PublishedMap, ReportPacer};
+use map::{ClusterMap, PublishedMap, ReportPacer};
 use net::{Identity, ServiceTickets, control::ControlClient};
 use osd_state::Event;
 use telemetry::clock::{boot_clock_now, instant_of};
@@ -32,8 +32,6 @@ const HELD_BOOT_MAX: Duration = Duration::from_secs(1);
 const KEYS_AGAIN_AFTER: Duration = Duration::from_millis(200);
 /// How long to wait before subscribing again after a subscription broke.
 const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
-/// The manager keeps a space report until the next one, so even a small cluster rarely repeats it.
-const SPACE_REPEATED_AFTER: Duration = Duration::from_secs(30);
 
 type Pacer<T> = Arc<Mutex<ReportPacer<T>>>;
 
@@ -210,10 +208,9 @@ impl Monitors {
         });
     }
 
-    /// Sends the statistics to the active manager. A large cluster omits them while they are healthy and unchanged.
+    /// Sends the statistics to the active manager. A large cluster omits them while they are unchanged.
     pub fn report_statistics(&self, manager: SocketAddr, report: StatisticsReport) {
-        let is_healthy = report.pgs.iter().all(|pg| pg.state.is_healthy());
-        let interval = if is_healthy { self.idle_interval() } else { Duration::ZERO };
+        let interval = self.interval(ClusterMap::idle_interval);
         let (managers, reports) = (self.managers.clone(), Arc::clone(&self.reports));
         self.send_paced(&self.statistics, interval, (manager, report), |(_, report)| {
             let request = ControlRequest::Statistics(Box::new(report.clone()));
@@ -230,15 +227,15 @@ impl Monitors {
 
     /// Sends the space of the PGs to the active manager, if it has changed or is due to be repeated.
     pub fn report_space(&self, manager: SocketAddr, report: SpaceReport) {
-        let (managers, interval) = (self.managers.clone(), self.idle_interval().max(SPACE_REPEATED_AFTER));
+        let (managers, interval) = (self.managers.clone(), self.interval(ClusterMap::idle_space_interval));
         self.send_paced(&self.space, interval, (manager, report), |(_, report)| {
             let request = report.to_request();
             async move { managers.poll_at(manager, request, ANSWER_DEADLINE).await }
         });
     }
 
-    fn idle_interval(&self) -> Duration {
-        self.map.borrow().as_ref().map(|map| map.idle_interval()).unwrap_or_default()
+    fn interval(&self, of: fn(&ClusterMap) -> Duration) -> Duration {
+        self.map.borrow().as_ref().map(|map| of(map.map())).unwrap_or_default()
     }
 
     /// Runs `send` if the report is due. The caller's next report takes the place of a retry.

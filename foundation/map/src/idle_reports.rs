@@ -10,19 +10,27 @@ use crate::{ClusterMap, ConfigOption, ConfigSubject};
 
 /// A cluster with fewer OSDs repeats its reports at their usual intervals.
 const OSDS_MIN: usize = 300;
-/// The reports of one kind that all idle OSDs together send in a second.
-const REPORTS_PER_SECOND: usize = 150;
+/// The reports of one kind that all idle OSDs together send in a second. One takes about 0.2 ms of CPU time.
+const REPORTS_PER_SECOND: usize = 30;
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
 /// Half of the default `mon_osd_report_timeout`.
 const BEACON_INTERVAL_MAX: Duration = Duration::from_secs(15);
+/// The manager keeps a space report until the next one, so even a small cluster rarely repeats it.
+const SPACE_INTERVAL_MIN: Duration = Duration::from_secs(30);
 /// Limits how late a periodic scan of all OSDs or PGs notices what no event announces.
 const SCAN_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 impl ClusterMap {
+    /// Whether the cluster is large enough for the idle intervals, and all its daemons know them.
+    #[doc(hidden)]
+    pub fn paces_reports(&self) -> bool {
+        self.osds.len() >= OSDS_MIN && self.daemons_support(Release::SEVENTH)
+    }
+
     /// The time after which an OSD repeats an unchanged report or a poll. Zero in a small cluster, and before gate 7.
     #[doc(hidden)]
     pub fn idle_interval(&self) -> Duration {
-        if self.osds.len() < OSDS_MIN || !self.daemons_support(Release::SEVENTH) {
+        if !self.paces_reports() {
             return Duration::ZERO;
         }
         Duration::from_secs((self.osds.len() / REPORTS_PER_SECOND) as u64).min(INTERVAL_MAX)
@@ -32,11 +40,17 @@ impl ClusterMap {
     #[doc(hidden)]
     pub fn idle_beacon_interval(&self) -> Duration {
         let interval = self.idle_interval().min(BEACON_INTERVAL_MAX);
-        let timeouts = self.monitors.values().filter(|_| !interval.is_zero()).map(|monitor| {
+        let timeouts = self.monitors.values().filter(|_| self.paces_reports()).map(|monitor| {
             let subject = ConfigSubject::new(EntityName::new(EntityKind::Mon, monitor.name.clone()));
             self.configuration.effective(&subject).duration(ConfigOption::OsdReportTimeout)
         });
         timeouts.fold(interval, |interval, timeout| interval.min(timeout / 2))
+    }
+
+    /// The time after which an OSD repeats an unchanged report of the space of its PGs.
+    #[doc(hidden)]
+    pub fn idle_space_interval(&self) -> Duration {
+        self.idle_interval().max(SPACE_INTERVAL_MIN)
     }
 
     /// The time for which the leader and the manager of an idle cluster reuse the result of a scan.
@@ -75,6 +89,12 @@ impl<T: PartialEq> ReportPacer<T> {
         is_due
     }
 
+    /// The time from `now` to the start of this sender's next interval, in which an unchanged report is due again.
+    pub fn time_to_repeat(&self, now: Time, interval: Duration) -> Duration {
+        let elapsed = (now.since(Time::ZERO) + self.offset).as_millis().checked_rem(interval.as_millis());
+        interval.saturating_sub(Duration::from_millis(elapsed.and_then(|elapsed| elapsed.try_into().ok()).unwrap_or(0)))
+    }
+
     /// The receiver has accepted the report that was sent at this time.
     pub fn note_delivered(&mut self, sent: Time, report: T) {
         self.delivered = Some((sent, report));
@@ -98,16 +118,18 @@ mod tests {
         let mut map = crate::sample::with_osds(1);
         let osd = map.osds.values().next().unwrap().clone();
         for (osds, gate, expected) in [
-            (299, 7, [0, 0, 0]),
-            (300, 7, [2, 2, 2]),
-            (3000, 7, [20, 15, 10]),
-            (20_000, 7, [60, 15, 10]),
-            (3000, 6, [0; 3]),
+            (299, 7, [0, 0, 0, 30]),
+            (300, 7, [10, 10, 10, 30]),
+            (1200, 7, [40, 15, 10, 40]),
+            (20_000, 7, [60, 15, 10, 60]),
+            (3000, 6, [0, 0, 0, 30]),
         ] {
             map.osds = (0..osds).map(|id| (OsdId(id), osd.clone())).collect();
             map.require_osd_release = gate;
-            let intervals = [map.idle_interval(), map.idle_beacon_interval(), map.idle_scan_interval()];
+            let intervals =
+                [map.idle_interval(), map.idle_beacon_interval(), map.idle_scan_interval(), map.idle_space_interval()];
             assert_eq!(intervals.map(|interval| interval.as_secs()), expected, "{osds} OSDs, gate {gate}");
+            assert_eq!(map.paces_reports(), expected[0] > 0, "{osds} OSDs, gate {gate}");
         }
     }
 
@@ -131,6 +153,8 @@ mod tests {
         for sender in 0..6000 {
             let mut pacer = ReportPacer::new(sender);
             pacer.note_delivered(at(0), ());
+            let next = at(0) + pacer.time_to_repeat(at(0), MINUTE);
+            assert_eq!(pacer.time_to_repeat(next, MINUTE), MINUTE);
             repeats[(0..60_u8).position(|second| pacer.take_due(at(u64::from(second) + 1), MINUTE, &())).unwrap()] += 1;
         }
         assert!(repeats.iter().all(|count| (80..120).contains(count)), "{repeats:?}");

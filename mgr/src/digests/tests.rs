@@ -67,6 +67,19 @@ fn a_change_outdates_only_the_pgs_that_it_concerns() {
 }
 
 #[test]
+fn a_late_report_of_the_former_primary_does_not_replace_that_of_the_present_one() {
+    let before = cluster(64);
+    let mut collector = all_clean(&before);
+    let after = changed(&before, Change::OsdDown { osd: OsdId(2), dead: map::Death::Possible });
+    report(&mut collector, &after, clean);
+    let mut late = sample::report(OsdId(2), &before, 0);
+    late.pgs.retain(|row| before.place(row.pg).acting_primary == Some(OsdId(2)));
+    assert!(!late.pgs.is_empty());
+    collector.note(NOW, late);
+    assert_eq!(collector.figures(NOW, &after).digest.pgs_not_clean, []);
+}
+
+#[test]
 fn a_pg_that_left_its_osds_and_returned_needs_a_new_report() {
     let (first, pg) = (cluster(8), PgId { pool: PoolId(1), seed: 3 });
     let others = (0..6).map(OsdId).filter(|osd| first.place(pg).up_osds().all(|own| own != *osd)).take(2);
@@ -127,9 +140,9 @@ async fn only_changes_are_sent_unless_the_leader_may_lack_their_base() {
 }
 
 #[test]
-fn a_large_cluster_keeps_an_idle_osds_healthy_pgs_while_other_osds_report() {
+fn a_large_cluster_keeps_an_idle_osds_pgs_while_other_osds_report() {
     let mut map = MapBuilder::after(ClusterMap::clone(&cluster(1)));
-    for osd in 6..3000 {
+    for osd in 6..600 {
         map.add(Change::OsdCreate { osd: OsdId(osd), uuid: OsdUuid(Uuid((u128::from(osd) << 64).to_be_bytes())) });
     }
     let (map, at) = (map.build().unwrap(), |seconds: u64| Time::from_milliseconds(seconds * 1000));
@@ -137,7 +150,7 @@ fn a_large_cluster_keeps_an_idle_osds_healthy_pgs_while_other_osds_report() {
     let degraded = PgStateFlags::ACTIVE.with(PgStateFlags::DEGRADED);
     // The PG's state, the last report of another OSD, the time of the digest, and whether the PG is stale.
     for (state, other, now, expected) in
-        [(None, 30, 30, false), (None, 31, 31, true), (None, 0, 11, true), (Some(degraded), 11, 11, true)]
+        [(None, 30, 30, false), (None, 31, 31, true), (None, 0, 11, true), (Some(degraded), 30, 30, false)]
     {
         let mut collector = Collector::default();
         report(&mut collector, &map, |pg| state.or(clean(pg)));

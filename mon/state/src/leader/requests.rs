@@ -120,10 +120,10 @@ impl Leader {
             }
             ControlRequest::Failure(report) => {
                 failure::note_report(now, memory, map.map(), report);
-                if map.idle_interval().is_zero() {
-                    self.attention = true;
-                } else {
+                if map.paces_reports() {
                     self.next_tick = self.next_tick.min(now + FAILURES_GATHERED_FOR);
+                } else {
+                    self.attention = true;
                 }
                 Ok(Verdict::Now(ControlReply::Done))
             }

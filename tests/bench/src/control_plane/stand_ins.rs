@@ -14,9 +14,12 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use client::{Cluster, Config};
-use futures::{StreamExt, stream};
+use futures::{
+    FutureExt, StreamExt,
+    stream::{self, FuturesUnordered},
+};
 use map::{Mapping, PublishedMap, ReportPacer};
 use net::{Credential, Identity, control::ControlClient};
 use platform::pause;
@@ -29,7 +32,7 @@ use tokio::{
     sync::watch,
     task::JoinSet,
 };
-use types::{LogVersion, OsdId, StoreUsage, Time, TimeReading};
+use types::{ErrorKind, LogVersion, OsdId, StoreUsage, Time, TimeReading};
 use wire::{
     CommandId, CommandRequest, ControlMessage, ControlReply, ControlRequest, IoCounters, MessageReply, OsdStatistics,
     PgSpace, PgStateFlags, PgStatistics, RecordRequest, SpaceReport, StatisticsReport,
@@ -175,24 +178,30 @@ impl Osd {
         Ok(())
     }
 
-    /// Checks in each `period` whether a request is due. `pace` gives its idle interval, and a value whose change makes
-    /// it due. Like an OSD, this leaves a failed request to the next period.
-    async fn repeat<T: PartialEq, F: Future<Output = Result<ControlReply>>>(
+    /// Sends a request once in each `interval`, and with `follows_maps` after each new map. An OSD checks in each
+    /// `period` whether a request is due, and leaves a failed one to the next. This sleeps through the needless checks.
+    async fn repeat<F: Future<Output = Result<ControlReply>>>(
         &self,
-        period: Duration,
-        pace: impl Fn(&Placed) -> (Duration, T),
+        (period, interval): (Duration, Duration),
+        follows_maps: bool,
         send: impl Fn() -> F,
     ) -> Infallible {
-        let (mut pacer, first) = (ReportPacer::new(self.id.0), pace(&self.placed.borrow()).1);
-        pacer.note_delivered(boot_clock_now(), first);
+        let (mut pacer, mut placed) = (ReportPacer::new(self.id.0), self.placed.clone());
+        pacer.note_delivered(boot_clock_now(), follows_maps.then(|| self.map().epoch()));
         // The OSDs of a host share their clock.
-        pause(period * (host_of(self.id) * 37 % 100) / 100).await;
+        let phase = period * (host_of(self.id) * 37 % 100) / 100;
         loop {
-            let (now, (interval, value)) = (boot_clock_now(), pace(&self.placed.borrow()));
-            if pacer.take_due(now, interval, &value) && send().await.is_ok() {
-                pacer.note_delivered(now, value);
+            let host_time = boot_clock_now() + phase;
+            pause(host_time.earlier_by(period / 2).next_beat(period).since(host_time)).await;
+            let (now, epoch) = (boot_clock_now(), follows_maps.then_some(placed.borrow_and_update().0.epoch()));
+            if pacer.take_due(now, interval, &epoch) {
+                let Ok(_) = send().await else { continue };
+                pacer.note_delivered(now, epoch);
             }
-            pause(period).await;
+            tokio::select! {
+                () = pause((now + pacer.time_to_repeat(now, interval)).since(boot_clock_now())) => {}
+                _ = placed.changed(), if follows_maps => {}
+            }
         }
     }
 
@@ -219,24 +228,20 @@ impl Osd {
     }
 
     async fn run(self) -> Result<()> {
-        let beacon_interval = self.map().idle_beacon_interval();
-        let idle = |placed: &Placed| (placed.0.idle_interval(), ());
-        let statistics = |placed: &Placed| {
-            let mut pgs = placed.1.get(&self.id).into_iter().flat_map(|(pgs, _)| pgs);
-            let is_healthy = pgs.all(|pg| pg.state.is_healthy());
-            (if is_healthy { placed.0.idle_interval() } else { Duration::ZERO }, placed.0.epoch())
-        };
-        let space = |placed: &Placed| (placed.0.idle_interval().max(30 * SECOND), ());
-        let never = tokio::select! {
-            never = self.repeat(SECOND, |_| (beacon_interval, ()), || call(&self.home, self.beacon())) => never,
-            never = self.repeat(2 * SECOND, statistics, || self.report_statistics()) => never,
-            never = self.repeat(10 * SECOND, space, || self.report_space()) => never,
-            never = self.repeat(TimeReading::INTERVAL, idle, || self.poll(TimeReading::COMMAND)) => never,
-            never = self.repeat(5 * SECOND, idle, || self.poll("auth own-pending-key")) => never,
-            never = self.receive_maps() => never,
-            never = self.await_tells() => never,
-        };
-        match never {}
+        let map = self.map();
+        let (idle, ticket_keys) = (map.idle_interval(), || call(&self.monitors, ControlRequest::GetTicketKeys));
+        // Unlike `select!`, this set polls only the duty that was woken.
+        let mut duties = FuturesUnordered::from_iter([
+            self.repeat((SECOND, map.idle_beacon_interval()), false, || call(&self.home, self.beacon())).boxed(),
+            self.repeat((2 * SECOND, idle), true, || self.report_statistics()).boxed(),
+            self.repeat((10 * SECOND, map.idle_space_interval()), false, || self.report_space()).boxed(),
+            self.repeat((TimeReading::INTERVAL, idle), false, || self.poll(TimeReading::COMMAND)).boxed(),
+            self.repeat((5 * SECOND, idle), false, || self.poll("auth own-pending-key")).boxed(),
+            self.repeat((SECOND, 60 * SECOND), false, ticket_keys).boxed(),
+            self.receive_maps().boxed(),
+            self.await_tells().boxed(),
+        ]);
+        match duties.next().await.context("the OSD has no duties")? {}
     }
 }
 
@@ -264,8 +269,11 @@ async fn run_agent(monitors: ControlClient, host: u32) -> Result<()> {
         }
         let (patterns, wait) = (vec![format!("host/host{host}/request")], Duration::from_secs(3));
         let watch = ControlMessage::Record { id, request: RecordRequest::Watch { patterns, seen, wait } };
-        if let MessageReply::Digest(digest) = monitors.send(&watch.into(), CALL_TIMEOUT).await?.try_into()? {
-            seen = digest;
+        match monitors.send(&watch.into(), CALL_TIMEOUT).await.and_then(MessageReply::try_from) {
+            Ok(MessageReply::Digest(digest)) => seen = digest,
+            // As for a real agent, the next command shows whether any monitor replies.
+            Err(error) if [ErrorKind::Retry, ErrorKind::Closed].contains(&error.kind) => {}
+            other => bail!("the watch of host{host} has ended with {other:?}"),
         }
         command("mon watch", &[("kind", "agent"), ("id", &format!("host{host}"))], String::new()).await?;
     }
@@ -290,8 +298,7 @@ impl StandIns {
         let introduce = async |(id, key): (OsdId, &String)| {
             let (name, home) = (format!("osd.{id}"), map.monitor_addresses().nth(id.0 as usize % map.monitors.len()));
             let monitors = connect(config, &name, key, None)?;
-            let home =
-                if map.idle_interval().is_zero() { monitors.clone() } else { connect(config, &name, key, home)? };
+            let home = if map.paces_reports() { connect(config, &name, key, home)? } else { monitors.clone() };
             let osd = Osd { id, home, managers: monitors.for_managers(), monitors, placed: placed.clone() };
             osd.introduce().await.map(|()| osd)
         };

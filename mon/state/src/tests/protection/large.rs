@@ -6,7 +6,7 @@ use wire::{FailureEvidence, OsdFailure};
 use super::*;
 use crate::model::entry::MapStep;
 
-/// 30 hosts with 15 OSDs each, whose last beacons are three seconds old, as that size allows.
+/// 30 hosts with 15 OSDs each, whose last beacons are 15 s old, as that size allows.
 fn idle_cluster() -> Fleet {
     let mut fleet = Fleet::new(&[1, 2, 3]);
     fleet.rig.held = true;
@@ -16,9 +16,9 @@ fn idle_cluster() -> Fleet {
     }
     fleet.rig.held = false;
     fleet.rig.agree();
-    assert_eq!(fleet.rig.map().idle_beacon_interval(), Duration::from_secs(3));
+    assert_eq!(fleet.rig.map().idle_beacon_interval(), Duration::from_secs(15));
     fleet.tick_osds();
-    (0..3).for_each(|_| fleet.rig.wait(Duration::from_secs(1)));
+    (0..15).for_each(|_| fleet.rig.wait(Duration::from_secs(1)));
     fleet
 }
 
