@@ -38,7 +38,7 @@ impl Collector {
         });
         let usage = self.osds.iter().map(|(osd, report)| (*osd, report.what.usage)).collect();
         let map = mapping.map();
-        let allocated = map.pgs().filter_map(|pg| Some((pg, self.mean_space(map, pg)?.0.data_bytes))).collect();
+        let allocated = self.mean_spaces(map).map(|(mean, _)| (mean.pg, mean.data_bytes)).collect();
         let copies = |pg: PgId| {
             let report = self.reported(pg)?;
             // A PG that is still peering does not know yet which objects its OSDs lack.

@@ -3,10 +3,10 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use map::{ClusterMap, HOLE};
-use types::{OsdId, PgId, PoolId, Release, ShardId, ShardedPgId, Time};
+use types::{OsdId, PoolId, Release, ShardId, Time};
 use wire::{IoCounters, PgSpace, SpaceReport};
 
-use super::Collector;
+use super::{Collector, Reported};
 
 /// A report is computed anew after one second for each so many PGs. The monitors get every second one.
 const PGS_PER_SECOND: u64 = 8000;
@@ -18,21 +18,27 @@ impl Collector {
         self.space.insert(osd, report);
     }
 
-    /// The mean space of the PG's acting replicas or shards, and their number.
-    pub(super) fn mean_space(&self, map: &ClusterMap, pg: PgId) -> Option<(PgSpace, u64)> {
-        let (statistics, is_sharded) = (&self.pgs.get(&pg)?.1.what, map.pools.get(&pg.pool)?.erasure().is_some());
-        let acting = statistics.acting.iter().enumerate().filter(|(_, osd)| **osd != HOLE);
-        let measured = acting.clone().filter_map(|(position, osd)| {
-            let shard = if is_sharded { ShardId::at(position) } else { ShardId::WHOLE };
-            self.space.get(osd)?.get(ShardedPgId { pg, shard })
-        });
-        let (count, data, omap) = measured.fold((0, 0_u64, 0_u64), |(count, data, omap), one| {
-            (count + 1, data.saturating_add(one.data_bytes), omap.saturating_add(one.omap_bytes))
-        });
-        let mut mean = PgSpace::new(pg.into());
-        (mean.objects, mean.logical_bytes) = (statistics.objects, statistics.bytes);
-        (mean.data_bytes, mean.omap_bytes) = (data.checked_div(count)?, omap.checked_div(count)?);
-        Some((mean, acting.count() as u64))
+    /// For each measured PG of the map, in order: the mean space of its acting replicas or shards, and their number.
+    pub(super) fn mean_spaces(&self, map: &ClusterMap) -> impl Iterator<Item = (PgSpace, u64)> {
+        // The OSDs' reports are in the order of the PGs too, so each is read once instead of searched for every PG.
+        let mut unread: BTreeMap<OsdId, &[PgSpace]> = self.space.iter().map(|(osd, own)| (*osd, &*own.pgs)).collect();
+        self.pgs.iter().filter_map(move |(&pg, (_, Reported { what: statistics, .. }))| {
+            let is_sharded = map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num)?.erasure().is_some();
+            let acting = statistics.acting.iter().enumerate().filter(|(_, osd)| **osd != HOLE);
+            let measured = acting.clone().filter_map(|(position, osd)| {
+                let shard = if is_sharded { ShardId::at(position) } else { ShardId::WHOLE };
+                let rest = unread.get_mut(osd)?;
+                *rest = &rest[rest.iter().take_while(|space| space.pg < pg).count()..];
+                rest.iter().take_while(|space| space.pg == pg).find(|space| space.shard == shard).copied()
+            });
+            let (count, data, omap) = measured.fold((0, 0_u64, 0_u64), |(count, data, omap), one| {
+                (count + 1, data.saturating_add(one.data_bytes), omap.saturating_add(one.omap_bytes))
+            });
+            let mut mean = PgSpace::new(pg.into());
+            (mean.objects, mean.logical_bytes) = (statistics.objects, statistics.bytes);
+            (mean.data_bytes, mean.omap_bytes) = (data.checked_div(count)?, omap.checked_div(count)?);
+            Some((mean, acting.count() as u64))
+        })
     }
 
     /// The report for the monitors. In a large cluster it may be some seconds old.
@@ -53,7 +59,7 @@ impl Collector {
 
     fn space_report(&self, map: &ClusterMap, rates: &BTreeMap<PoolId, IoCounters>) -> SpaceReport {
         let mut report = SpaceReport::default();
-        for (mut space, count) in map.pgs().filter_map(|pg| self.mean_space(map, pg)) {
+        for (mut space, count) in self.mean_spaces(map) {
             (space.data_bytes, space.omap_bytes) =
                 (space.data_bytes.saturating_mul(count), space.omap_bytes.saturating_mul(count));
             report.pgs.push(space);
