@@ -105,9 +105,17 @@ impl Copies {
     pub fn verdict(&self, topology: &Topology, is_lost: impl Fn(OsdId) -> bool) -> Verdict {
         let left = self.without(is_lost);
         let disks = |copies: &Self| copies.osds.iter().map(|osd| topology.disk_of(*osd)).collect::<BTreeSet<_>>().len();
-        if left.fatal_count() == 0 {
+        match left.verdict_by_count() {
+            Verdict::KeepsServing if disks(&left) < disks(self).min(self.min_size) => Verdict::LosesNothing,
+            verdict => verdict,
+        }
+    }
+
+    /// The verdict if only these copies are left, and no two of them share a disk.
+    pub(crate) fn verdict_by_count(&self) -> Verdict {
+        if self.fatal_count() == 0 {
             Verdict::MayLoseData
-        } else if left.is_below_min_size() || disks(&left) < disks(self).min(self.min_size) {
+        } else if self.is_below_min_size() {
             Verdict::LosesNothing
         } else {
             Verdict::KeepsServing

@@ -3,10 +3,14 @@
 //! A PG that is recovering counts with its worst case. A change of placement makes the pools that it concerns unknown
 //! for a few seconds, and during an upgrade from release 6 all pools for 10 s.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::LazyCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use map::Pool;
 use serde::{Deserialize, Serialize};
+use types::OsdId;
 
 use crate::{Copies, Level, Place, Service, Topology};
 
@@ -93,18 +97,42 @@ fn worst(findings: impl IntoIterator<Item = Finding>) -> Finding {
     findings.into_iter().fold(Finding::SAFE, |worst, next| if next.verdict < worst.verdict { next } else { worst })
 }
 
-/// The verdict on the loss of each failure domain that has a copy.
-fn verdicts<'t>(
-    copies: &Copies,
+/// The copies of a PG with their places. A tally asks for each place dozens of times, and a topology may be large.
+struct Located<'t> {
+    copies: &'t Copies,
     topology: &'t Topology,
-    level: Level,
-) -> impl Iterator<Item = (Verdict, Option<&'t str>)> {
-    let domain_of = move |osd| topology.osds.get(&osd).map(|place| place.domain(level));
-    let mut domains: BTreeSet<Option<&str>> = copies.osds().iter().map(|osd| domain_of(*osd)).collect();
-    if domains.is_empty() {
-        domains.insert(None);
+    places: Vec<(OsdId, Option<&'t Place>)>,
+    /// Whether each copy is known to have a disk of its own.
+    has_own_disks: bool,
+}
+
+impl<'t> Located<'t> {
+    fn new(copies: &'t Copies, topology: &'t Topology) -> Self {
+        let places: Vec<_> = copies.osds().iter().map(|osd| (*osd, topology.osds.get(osd))).collect();
+        let disks: BTreeSet<&String> = places.iter().filter_map(|(_, place)| Some(&(*place)?.disk)).collect();
+        Self { copies, topology, has_own_disks: disks.len() == places.len(), places }
     }
-    domains.into_iter().map(move |domain| (copies.verdict(topology, |osd| domain_of(osd) == domain), domain))
+
+    fn domain_of(&self, osd: OsdId, level: Level) -> Option<&'t str> {
+        self.places.iter().find(|(own, _)| *own == osd)?.1.map(|place| place.domain(level))
+    }
+
+    /// The verdict on the loss of each failure domain that has a copy.
+    fn verdicts(&self, level: Level) -> impl Iterator<Item = (Verdict, Option<&'t str>)> {
+        let mut domains: BTreeSet<_> = self.places.iter().map(|(osd, _)| self.domain_of(*osd, level)).collect();
+        if domains.is_empty() {
+            domains.insert(None);
+        }
+        domains.into_iter().map(move |domain| {
+            let is_lost = |osd| self.domain_of(osd, level) == domain;
+            let verdict = if self.has_own_disks {
+                self.copies.without(is_lost).verdict_by_count()
+            } else {
+                self.copies.verdict(self.topology, is_lost)
+            };
+            (verdict, domain)
+        })
+    }
 }
 
 /// Counts the PGs of one pool that the loss of each failure domain would harm.
@@ -132,11 +160,12 @@ impl Tally {
     }
 
     fn count(&mut self, change: i64, present: &Copies, planned: &Copies, topology: &Topology, levels: &[Level]) {
+        let (located, planned) = (Located::new(present, topology), LazyCell::new(|| Located::new(planned, topology)));
         for level in levels.iter().copied() {
             let mut least = Verdict::KeepsServing;
-            let domain_of = |osd| topology.osds.get(&osd).map(|place| place.domain(level));
+            let domain_of = |osd| located.domain_of(osd, level);
             let is_too_few = |domain| present.without(|osd| domain_of(osd) == domain).is_below_min_size();
-            for (verdict, domain) in verdicts(present, topology, level) {
+            for (verdict, domain) in located.verdicts(level) {
                 least = least.min(verdict);
                 // Copies that only share a disk still serve, so a domain whose loss stops the PG is named instead.
                 let is_lesser = verdict == Verdict::LosesNothing
@@ -146,7 +175,7 @@ impl Tally {
                     *self.harmed.entry((level, verdict, domain.map(str::to_owned))).or_default() += change;
                 }
             }
-            if least < Verdict::KeepsServing && verdicts(planned, topology, level).all(|(verdict, _)| verdict > least) {
+            if least < Verdict::KeepsServing && planned.verdicts(level).all(|(verdict, _)| verdict > least) {
                 *self.moving.entry(level).or_default() += change;
             }
         }
@@ -190,8 +219,6 @@ pub fn assess(pools: Option<Vec<&PoolSurvival>>, topology: &Topology) -> Surviva
 
 #[cfg(test)]
 mod tests {
-    use types::OsdId;
-
     use super::*;
 
     #[test]

@@ -126,6 +126,10 @@ kinds! {
 
 /// Whether a key has the form of a pattern.
 pub fn matches(pattern: &str, key: &str) -> bool {
+    // Most patterns differ from the key in their first bytes, which spares splitting both.
+    if pattern.bytes().take_while(|byte| *byte != b'*').zip(key.bytes()).any(|(wanted, own)| wanted != own) {
+        return false;
+    }
     let mut segments = key.split('/');
     let is_next = |wanted: &str| wanted == "**" || segments.next().is_some_and(|own| wanted == "*" || wanted == own);
     pattern.split('/').all(is_next) && (pattern.ends_with("**") || segments.next().is_none())

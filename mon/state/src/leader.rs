@@ -130,7 +130,7 @@ impl Work {
     /// Whether this is a host's report in a large cluster, where the reports of one tick share a round and an entry.
     fn can_wait(&self, state: &State) -> bool {
         let ControlRequest::Command(command) = &self.request else { return false };
-        state.map().is_some_and(|map| !map.idle_interval().is_zero())
+        state.map().is_some_and(|map| map.paces_reports())
             && command.prefix == "config-key set"
             && command.arguments.get("key").is_some_and(|key| records::matches(records::HOST_STATUS.pattern, key))
     }
@@ -173,6 +173,8 @@ pub struct Leader {
     /// Something was noted that may call for a decision before the next tick.
     attention: bool,
     next_tick: Time,
+    /// The last round has left PGs of a large cluster to be counted, and no event has shown yet when that round ended.
+    owes_pause: bool,
     heard_at: Time,
     checks: Checks,
 }
@@ -188,6 +190,7 @@ impl Leader {
             secrets,
             attention: true,
             next_tick: now,
+            owes_pause: false,
             heard_at: now,
             checks,
         }
@@ -230,6 +233,10 @@ impl Leader {
     }
 
     fn plan_if_due(&mut self, now: Time, state: &State, actions: &mut Vec<Action>) {
+        // Such a round can outlast the tick. Every waiting request would then start another, and stall the monitor.
+        if std::mem::take(&mut self.owes_pause) {
+            self.next_tick = now + COUNTING_TICK;
+        }
         let tick = now >= self.next_tick;
         if self.in_flight.is_none() && (tick || self.attention || self.queue.iter().any(|work| !work.can_wait(state))) {
             self.attention = false;
@@ -238,7 +245,8 @@ impl Leader {
             }
             self.plan(now, state, actions);
             if self.memory.assessor.is_counting() {
-                self.next_tick = self.next_tick.min(now + COUNTING_TICK);
+                self.owes_pause = state.map().is_some_and(|map| map.paces_reports());
+                self.next_tick = if self.owes_pause { now } else { self.next_tick.min(now + COUNTING_TICK) };
             }
         }
         if self.checks == Checks::On {

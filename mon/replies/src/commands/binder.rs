@@ -34,7 +34,9 @@ pub struct BindError<'a> {
 /// The command with the longest name that `line` begins with.
 pub fn find<'t, T>(table: impl IntoIterator<Item = &'t T>, prefix: fn(&T) -> &str, line: &[&str]) -> Option<&'t T> {
     let matches = |row: &&T| prefix(row).split(' ').enumerate().all(|(index, word)| line.get(index) == Some(&word));
-    table.into_iter().filter(matches).max_by_key(|row| prefix(row).len())
+    // The monitors search hundreds of rows for each command, and this test is much cheaper.
+    let first = *line.first()?;
+    table.into_iter().filter(|row| prefix(row).starts_with(first)).filter(matches).max_by_key(|row| prefix(row).len())
 }
 
 /// Encodes one item of a list, whose items are joined with spaces. Only `caps` of the `auth` commands takes quotes.

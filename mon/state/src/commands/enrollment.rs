@@ -85,10 +85,15 @@ fn enrollment_of(view: &View<'_>, draft: &Draft, name: &EntityName) -> Result<Op
 
 /// The entities of all hosts, including those that this entry enrolls.
 pub(super) fn all_enrolled(view: &View<'_>, draft: &Draft) -> Result<Vec<Enrolled>> {
-    let mut names: BTreeSet<EntityName> =
-        view.state.by_entity(reserved::ENROLLMENT_PREFIX).map(|(name, _)| name).collect();
-    let planned = draft.planned_keys().keys();
-    names.extend(planned.filter_map(|key| key.strip_prefix(reserved::ENROLLMENT_PREFIX)?.parse::<EntityName>().ok()));
+    enrolled_where(view, draft, |_| true)
+}
+
+/// Like [`all_enrolled`], without the stored enrollments that `is_wanted` rules out.
+fn enrolled_where(view: &View<'_>, draft: &Draft, is_wanted: impl Fn(&[u8]) -> bool) -> Result<Vec<Enrolled>> {
+    let stored = view::below(view, reserved::ENROLLMENT_PREFIX).filter(|(_, stored)| is_wanted(stored));
+    let keys = stored.map(|(key, _)| key).chain(draft.planned_keys().keys());
+    let names: BTreeSet<EntityName> =
+        keys.filter_map(|key| key.strip_prefix(reserved::ENROLLMENT_PREFIX)?.parse().ok()).collect();
     let mut found = Vec::new();
     for name in names {
         found.extend(enrollment_of(view, draft, &name)?.map(|stored| (name, stored)));
@@ -97,7 +102,9 @@ pub(super) fn all_enrolled(view: &View<'_>, draft: &Draft) -> Result<Vec<Enrolle
 }
 
 pub(super) fn enrolled(view: &View<'_>, draft: &Draft, host: &str) -> Result<Vec<Enrolled>> {
-    Ok(all_enrolled(view, draft)?.into_iter().filter(|(_, enrollment)| enrollment.host == host).collect())
+    // Each host's first report asks for these, and a large cluster has thousands of others.
+    let candidates = enrolled_where(view, draft, Enrollment::may_be_on(host))?;
+    Ok(candidates.into_iter().filter(|(_, enrollment)| enrollment.host == host).collect())
 }
 
 /// Whether the key of this host would read the disk key of an OSD that exists.

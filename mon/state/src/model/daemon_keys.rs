@@ -79,6 +79,12 @@ impl Enrollment {
     pub fn decode(stored: &[u8]) -> Result<Self> {
         decode_versioned(stored, "an entity's host")
     }
+
+    /// A test that rules out the stored enrollments of other hosts without decoding them. The host is the first field.
+    pub fn may_be_on(host: &str) -> impl Fn(&[u8]) -> bool + use<> {
+        let (version, own) = (encode_versioned(&()), encode_versioned(&host));
+        move |stored| stored.starts_with(&own) || !stored.starts_with(&version)
+    }
 }
 
 pub(crate) fn pending_state_key(name: &EntityName) -> String {
@@ -150,5 +156,10 @@ mod tests {
         let enrollment = Enrollment { host: "h".to_owned(), creator: "client.a".parse().unwrap() };
         assert_eq!(enrollment.encode(), b"\x01\x01\x01h\x08client.a"[..]);
         assert_eq!(Enrollment::decode(&enrollment.encode()).unwrap(), enrollment);
+        assert_eq!(
+            ["h", "g", "h1", ""].map(|host| Enrollment::may_be_on(host)(&enrollment.encode())),
+            [true, false, false, false]
+        );
+        assert!(Enrollment::may_be_on("g")(b"\x02\x01\x01h"), "another version must be decoded");
     }
 }

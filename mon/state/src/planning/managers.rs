@@ -81,7 +81,7 @@ pub(crate) fn note_update(
         // This saves a copy of the rows.
         memory.digest = None;
     }
-    let digest = Arc::new(update.apply(old.map(Arc::unwrap_or_clone).unwrap_or_default()));
+    let digest = Arc::new(apply_in_place(update, old.map(Arc::unwrap_or_clone).unwrap_or_default()));
     if let Some(scope) = scope {
         memory.symptoms.note_work(now, &digest);
         memory.digest = Some((now, Arc::clone(&digest)));
@@ -89,6 +89,27 @@ pub(crate) fn note_update(
     }
     memory.digest_updates = Some((nonce, sequence, digest));
     Ok(MessageReply::Done)
+}
+
+/// [`DigestUpdate::apply`], without copying the PG rows that stay. A large cluster that starts has 100 MB of them.
+fn apply_in_place(mut update: DigestUpdate, mut old: ClusterDigest) -> ClusterDigest {
+    let mut rows = if update.is_first { Vec::new() } else { std::mem::take(&mut old.pgs_not_clean) };
+    let mut removed = update.removed_pgs.iter().peekable();
+    rows.retain(|row| {
+        while removed.next_if(|pg| **pg < row.pg).is_some() {}
+        removed.peek() != Some(&&row.pg)
+    });
+    let known = rows.len();
+    for row in std::mem::take(&mut update.digest.pgs_not_clean) {
+        match rows[..known].binary_search_by_key(&row.pg, |row| row.pg) {
+            Ok(index) => rows[index] = row,
+            Err(_) => rows.push(row),
+        }
+    }
+    if !rows[known.saturating_sub(1)..].is_sorted_by_key(|row| row.pg) {
+        rows.sort_by_cached_key(|row| row.pg);
+    }
+    ClusterDigest { pgs_not_clean: rows, ..update.apply(old) }
 }
 
 /// Whether the manager has a current report of any PG. It shows the others as stale, unknown or creating.

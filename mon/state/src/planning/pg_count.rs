@@ -14,10 +14,10 @@ use map::{ClusterMap, Pool, PublishedMap};
 use protection::{Copies, Place, Tally, Topology};
 use types::{OsdId, PgId, PoolId};
 
-/// Some tens of milliseconds. Placing a PG is one unit of work.
-const WORK_PER_ROUND: usize = 8192;
-/// The work of adding a PG to a tally, or of removing it.
-const WORK_PER_TALLY: usize = 4;
+/// Some tens of milliseconds. Visiting a PG is one unit of work, and so is adding it to a tally or removing it.
+const WORK_PER_ROUND: usize = 24_576;
+/// The work of placing a PG.
+const WORK_PER_PLACEMENT: usize = 2;
 /// Each round copies the leader's memory, and then those chunks in which a PG changes.
 const PGS_PER_CHUNK: usize = 256;
 
@@ -45,9 +45,17 @@ pub(crate) struct PgCount {
 }
 
 /// The keys whose values differ.
-fn changed<'m, V: PartialEq>(old: &'m BTreeMap<PgId, V>, new: &'m BTreeMap<PgId, V>) -> impl Iterator<Item = PgId> {
-    let different = new.iter().filter(|(pg, value)| old.get(pg) != Some(value)).map(|(pg, _)| pg);
-    different.chain(old.keys().filter(|pg| !new.contains_key(pg))).copied()
+fn changed<V: PartialEq>(old: &BTreeMap<PgId, V>, new: &BTreeMap<PgId, V>) -> impl Iterator<Item = PgId> {
+    let (mut old, mut pgs) = (old.iter().peekable(), Vec::new());
+    for (pg, value) in new {
+        while let Some((gone, _)) = old.next_if(|(known, _)| *known < pg) {
+            pgs.push(*gone);
+        }
+        if old.next_if(|(known, _)| *known == pg).is_none_or(|(_, before)| before != value) {
+            pgs.push(*pg);
+        }
+    }
+    pgs.into_iter().chain(old.map(|(gone, _)| *gone))
 }
 
 /// Whether two maps have the same OSDs, weights, rules and pool sizes, and no OSD has restarted in between.
@@ -134,10 +142,15 @@ impl PgCount {
         let (levels, mut placer, mut work) = (topology.levels(), self.map.placer(), 0);
         while let Some(pg) = self.pending.pop_if(|_| work < WORK_PER_ROUND) {
             let Some(pool) = self.map.pools.get(&pg.pool).filter(|pool| pg.seed < pool.pg_num) else { continue };
-            let placement = placer.place(pg);
-            let healthy = || Some(Copies::complete(pool, placement.acting_osds()));
-            let present = self.reported.get(&pg).cloned().unwrap_or_else(healthy);
-            let new = present.map(|present| [present, Copies::complete(pool, placement.up_osds())]);
+            let reported = self.reported.get(&pg);
+            // After a start or a failure, very many PGs have no conclusive report, and so need no placement yet.
+            let new = (reported != Some(&None)).then(|| {
+                work += WORK_PER_PLACEMENT;
+                let placement = placer.place(pg);
+                let present = reported.cloned().flatten();
+                let present = present.unwrap_or_else(|| Copies::complete(pool, placement.acting_osds()));
+                [present, Copies::complete(pool, placement.up_osds())]
+            });
             let count = self.pools.entry(pool.id).or_insert_with(|| {
                 let (empty, chunks) = (Arc::new(vec![None; PGS_PER_CHUNK]), pool.pg_num as usize / PGS_PER_CHUNK + 1);
                 PoolCount { tally: Tally::default(), chunks: vec![empty; chunks], uncounted: pool.pg_num }
@@ -150,11 +163,11 @@ impl PgCount {
             }
             if let Some([present, planned]) = &chunk[index] {
                 count.tally.remove(present, planned, topology, &levels);
-                (count.uncounted, work) = (count.uncounted + 1, work + WORK_PER_TALLY);
+                (count.uncounted, work) = (count.uncounted + 1, work + 1);
             }
             if let Some([present, planned]) = &new {
                 count.tally.add(present, planned, topology, &levels);
-                (count.uncounted, work) = (count.uncounted - 1, work + WORK_PER_TALLY);
+                (count.uncounted, work) = (count.uncounted - 1, work + 1);
             }
             Arc::make_mut(chunk)[index] = new;
         }

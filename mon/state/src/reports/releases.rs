@@ -89,7 +89,10 @@ impl Releases {
     /// Notes the periodic report of a daemon, or its last one.
     pub fn note_service(&mut self, now: Time, daemon: (ServiceKind, String), release: Option<Release>, is_last: bool) {
         let lifetime = if daemon.0 == ServiceKind::Mds { MDS_LISTED_FOR } else { OTHERS_LISTED_FOR };
-        self.services.retain(|known, (end, _)| now < *end && *known != daemon);
+        // Every agent reports often, so only a new daemon pays for a scan of the others.
+        if self.services.remove(&daemon).is_none() {
+            self.services.retain(|_, (end, _)| now < *end);
+        }
         if !is_last && self.services.len() < SERVICES_MAX {
             self.services.insert(daemon, (now + lifetime, release));
         }

@@ -157,3 +157,35 @@ fn the_leader_takes_only_an_update_that_continues_what_it_has() {
     stream.send(&mut fleet, &[]);
     assert_eq!(verdict(&mut fleet, "p"), "keeps_serving");
 }
+
+#[test]
+fn an_update_adds_and_removes_rows_between_those_that_stay() {
+    let ((mut fleet, pool), mut stream) = (two_pools(8), Stream::default());
+    for seeds in [&[2, 5][..], &[0, 2, 3, 7], &[0, 3], &[1, 3, 4]] {
+        report_active(&mut fleet, seeds.iter().map(|seed| PgId { pool, seed: *seed }));
+        stream.send(&mut fleet, &[]);
+        let listed = fleet.json("pg ls")["pg_stats"].take();
+        let active = listed.as_array().unwrap().iter().filter(|row| row["state"] == "active");
+        let found: Vec<&str> = active.map(|row| row["pgid"].as_str().unwrap()).collect();
+        assert_eq!(found, Vec::from_iter(fleet.unclean.iter().map(|row| row.pg.to_string())));
+    }
+}
+
+#[test]
+fn a_large_cluster_serves_its_waiting_requests_between_two_slow_rounds_of_a_count() {
+    let ((mut fleet, pool), mut stream) = (two_pools(8192), Stream::default());
+    for id in 0..300 {
+        fleet.run(&format!("osd new 00000000-0000-4000-8000-{id:012}"));
+    }
+    report_active(&mut fleet, (0..8192).map(|seed| PgId { pool, seed }));
+    fleet.unclean.iter_mut().for_each(|row| row.acting.truncate(2));
+    let update = stream.next(&fleet, fleet.rig.map().epoch, &[]).remove(0);
+    assert_eq!(reply(&mut fleet, update), MessageReply::Done);
+    // The first round has taken this long.
+    fleet.rig.wait(Duration::from_millis(200));
+    for _ in 0..3 {
+        assert_eq!(verdict(&mut fleet, "q"), "unknown");
+    }
+    fleet.rig.wait(Duration::from_millis(50));
+    assert_eq!(verdict(&mut fleet, "q"), "loses_nothing");
+}
