@@ -37,14 +37,14 @@ fn cluster(lines: &[&str]) -> Rig {
     rig
 }
 
-/// The manager counts 8 PGs in this state, and lists the first `listed` PGs of pool 1.
+/// The manager counts at least 8 PGs in this state, and lists the first `listed` PGs of pool 1.
 fn report(rig: &mut Rig, state: PgStateFlags, listed: u32) {
-    let row = |seed: u32| PgStatistics { state, ..lost_pg(format!("1.{seed}").parse().unwrap()) };
+    let row = |seed: u32| PgStatistics { state, ..lost_pg(format!("1.{seed:x}").parse().unwrap()) };
     // The first beacon makes the manager active, and the second brings its statistics.
     for _ in 0..2 {
         rig.wait(Duration::from_secs(1));
         let digest = ClusterDigest {
-            pg_states: vec![(state, 8)],
+            pg_states: vec![(state, listed.max(8))],
             pgs_not_clean: (0..listed).map(row).collect(),
             ..ClusterDigest::default()
         };
@@ -81,6 +81,18 @@ fn availability_says_first_which_requests_wait_for_which_hosts() {
         "I/O to pool 'p' (S3) waits: at least 6 of 8 PGs have fewer OSDs than min_size 3; start the OSDs that are down \
          on h1, h2"
     );
+}
+
+#[test]
+fn availability_places_only_a_sample_of_very_many_inactive_pgs() {
+    let [profile, _, application] = ERASURE_POOL;
+    let (limit, pool) = ("config set global mon_max_pg_per_osd 5000", "osd pool create p 4100 erasure narrow");
+    let mut rig = cluster(&[limit, profile, pool, application, "osd down 2"]);
+    for (inactive, expected) in [(4096, "continue: 4096 of 4100 PGs"), (4097, "continue: at least 2049 of 4100 PGs")] {
+        report(&mut rig, PgStateFlags::PEERED, inactive);
+        let line = detail(&mut rig, "PG_AVAILABILITY").remove(0);
+        assert!(line.contains(expected) && line.ends_with("down on h2"), "{line}");
+    }
 }
 
 #[test]
