@@ -146,7 +146,9 @@ impl Session {
         }
         for gateway in &silent {
             // This stores the barrier first, for the clients that no longer see the registration.
-            self.location.evict(*gateway).await?;
+            let action =
+                format!("fence client {gateway}, which needs a quorum and the monitor capability `profile rbd`");
+            self.location.evict(*gateway).await.map_err(|error| error.context(action))?;
             self.location.remove_gateway(*gateway).await?;
         }
         if !silent.is_empty() {

@@ -12,6 +12,8 @@ use std::{collections::VecDeque, sync::Mutex, time::Duration};
 use client::{Epoch, Error, OpBuilder, Result};
 use futures::{StreamExt, stream::FuturesUnordered};
 use platform::pause;
+use telemetry::clock::boot_clock_now;
+use types::Time;
 
 use crate::{
     location::{if_exists, loss_of},
@@ -23,6 +25,9 @@ use crate::{
 const OBJECTS_MAX: usize = 8;
 /// How long a comparison waits, so that a PG that is down does not stop the writes to the other PGs.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How soon the objects that gave no reply are compared again, unless a write to one of them or a new map comes first.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
 
 /// The epoch of the cluster map and the number of broken sessions. At least one of them changes with a return.
 type Incarnation = (Epoch, u64);
@@ -38,35 +43,62 @@ pub(crate) struct RecentWrites {
 struct State {
     /// The index and the version of each object, oldest first.
     versions: VecDeque<(u64, u64)>,
-    compared_in: Option<Incarnation>,
+    /// The entries that the last comparison could not check. Later writes to other objects do not evict them.
+    unchecked: Vec<(u64, u64)>,
+    compared: Option<(Incarnation, Time)>,
+}
+
+impl State {
+    fn entries(&self) -> impl Iterator<Item = &(u64, u64)> {
+        self.unchecked.iter().chain(self.versions.iter().filter(|entry| !self.unchecked.contains(entry)))
+    }
+
+    fn forget(&mut self, index: u64) {
+        self.versions.retain(|(known, _)| *known != index);
+        self.unchecked.retain(|(known, _)| *known != index);
+    }
+
+    fn note(&mut self, index: u64, version: u64) {
+        self.forget(index);
+        if self.versions.len() == OBJECTS_MAX {
+            self.versions.pop_front();
+        }
+        self.versions.push_back((index, version));
+    }
+
+    /// Whether a comparison must precede a change of this object.
+    fn needs_comparison(&mut self, incarnation: Incarnation, now: impl Fn() -> Time, index: u64) -> bool {
+        if self.entries().next().is_none() {
+            self.compared = Some((incarnation, Time::ZERO));
+        }
+        let Some((_, at)) = self.compared.filter(|(compared, _)| *compared == incarnation) else { return true };
+        self.unchecked.iter().any(|(known, _)| *known == index || now().since(at) >= RETRY_AFTER)
+    }
+
+    fn finish_comparison(&mut self, incarnation: Incarnation, now: Time, mut unchecked: Vec<(u64, u64)>) {
+        unchecked.retain(|entry| self.entries().any(|known| known == entry));
+        unchecked.truncate(OBJECTS_MAX);
+        (self.unchecked, self.compared) = (unchecked, Some((incarnation, now)));
+    }
 }
 
 impl RecentWrites {
     pub fn note(&self, index: u64, version: u64) {
-        let versions = &mut locked(&self.state).versions;
-        versions.retain(|(known, _)| *known != index);
-        if versions.len() == OBJECTS_MAX {
-            versions.pop_front();
-        }
-        versions.push_back((index, version));
+        locked(&self.state).note(index, version);
     }
 
     /// Must precede an operation that may remove the object.
     pub fn forget(&self, index: u64) {
-        locked(&self.state).versions.retain(|(known, _)| *known != index);
+        locked(&self.state).forget(index);
     }
 
     /// Another owner of the lock may have removed the objects.
     pub fn clear(&self) {
-        locked(&self.state).versions.clear();
+        *locked(&self.state) = State::default();
     }
 
-    fn needs_comparison(&self, now: Incarnation) -> bool {
-        let mut state = locked(&self.state);
-        if state.versions.is_empty() {
-            state.compared_in = Some(now);
-        }
-        state.compared_in != Some(now)
+    fn needs_comparison(&self, incarnation: Incarnation, index: u64) -> bool {
+        locked(&self.state).needs_comparison(incarnation, boot_clock_now, index)
     }
 }
 
@@ -78,7 +110,7 @@ impl Writer {
 
     /// Fails and ends the image if the cluster lacks a recent write. Call this before and after a change of an object.
     pub async fn check_recent_writes(&self, index: u64) -> Result<()> {
-        if !self.session().recent_writes.needs_comparison(self.incarnation()) {
+        if !self.session().recent_writes.needs_comparison(self.incarnation(), index) {
             return Ok(());
         }
         Box::pin(self.compare_recent_writes(index)).await
@@ -87,21 +119,28 @@ impl Writer {
     async fn compare_recent_writes(&self, index: u64) -> Result<()> {
         let (session, recent) = (self.session(), &self.session().recent_writes);
         // The timeout must not run during an outage, so this waits for the PG that the change needs anyway.
-        self.stored_version(index).await;
+        self.is_lost(index, 0).await;
         let _comparing = recent.comparing.lock().await;
         let now = self.incarnation();
-        if !recent.needs_comparison(now) {
+        if !recent.needs_comparison(now, index) {
             return Ok(());
         }
-        let written = locked(&recent.state).versions.clone();
-        let compare = |(index, version): (u64, u64)| async move {
-            let is_older = self.stored_version(index).await.is_some_and(|stored| stored < version);
-            // This client may have removed the object meanwhile.
-            is_older && locked(&recent.state).versions.contains(&(index, version))
+        let mut unchecked: Vec<(u64, u64)> = locked(&recent.state).entries().copied().collect();
+        let compare = |entry: (u64, u64)| async move { (entry, self.is_lost(entry.0, entry.1).await) };
+        let mut comparisons: FuturesUnordered<_> = unchecked.iter().copied().map(compare).collect();
+        let find_loss = async {
+            while let Some((entry, is_lost)) = comparisons.next().await {
+                match is_lost {
+                    // This client may have removed the object meanwhile.
+                    Some(true) if locked(&recent.state).entries().any(|known| *known == entry) => return true,
+                    Some(_) => unchecked.retain(|other| *other != entry),
+                    None => {}
+                }
+            }
+            false
         };
-        let comparisons: FuturesUnordered<_> = written.into_iter().map(compare).collect();
         let has_lost = tokio::select! {
-            has_lost = comparisons.any(std::future::ready) => has_lost,
+            has_lost = find_loss => has_lost,
             () = pause(COMPARISON_TIMEOUT) => false,
         };
         if has_lost {
@@ -111,22 +150,22 @@ impl Writer {
             session.abandon(&error);
             return Err(error);
         }
-        locked(&recent.state).compared_in = Some(now);
+        locked(&recent.state).finish_comparison(now, boot_clock_now(), unchecked);
         Ok(())
     }
 
-    /// Zero for an absent object. `None` if the reply proves nothing.
-    async fn stored_version(&self, index: u64) -> Option<u64> {
+    /// Whether the object proves that its write with this version is lost. `None` if it cannot be read.
+    async fn is_lost(&self, index: u64, version: u64) -> Option<bool> {
         let object = self.session().location.data_object(&self.state.data, index);
         let reply = if_exists(object.operate(OpBuilder::new().stat()).await);
         // The reads of a recreated PG report their own losses.
         if loss_of(&object).is_some() {
             self.session().recent_writes.forget(index);
-            return None;
+            return Some(false);
         }
         match reply {
-            Ok(Some(reply)) => Some(reply.user_version),
-            Ok(None) => (!self.is_shared()).then_some(0),
+            Ok(Some(reply)) => Some(reply.user_version < version),
+            Ok(None) => Some(!self.is_shared() && version > 0),
             Err(error) => {
                 tracing::debug!(image = self.session().location.image.id, index, %error, "cannot compare an object");
                 None
@@ -144,4 +183,21 @@ fn only_the_latest_objects_are_remembered() {
     }
     let kept = Vec::from_iter(locked(&recent.state).versions.iter().map(|(index, _)| *index));
     assert_eq!(kept, Vec::from_iter((2..count).chain([0, count])));
+}
+
+#[cfg(test)]
+#[test]
+fn an_object_that_gave_no_reply_is_remembered_and_compared_again() {
+    let (mut state, incarnation) = (State::default(), (Epoch(1), 0));
+    state.note(0, 7);
+    assert!(state.needs_comparison(incarnation, || Time::ZERO, 1));
+    state.finish_comparison(incarnation, Time::ZERO, vec![(0, 7)]);
+    (1..100).for_each(|index| state.note(index, 1));
+    assert_eq!(state.entries().next(), Some(&(0, 7)));
+    let later = Time::ZERO + RETRY_AFTER;
+    for (now, index, is_due) in [(Time::ZERO, 1, false), (Time::ZERO, 0, true), (later, 1, true)] {
+        assert_eq!(state.needs_comparison(incarnation, || now, index), is_due, "object {index} at {now:?}");
+    }
+    state.finish_comparison(incarnation, later, Vec::new());
+    assert!(!state.needs_comparison(incarnation, || later + RETRY_AFTER, 0));
 }

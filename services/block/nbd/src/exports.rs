@@ -16,7 +16,11 @@ use block::{Image, ImageSpec, Images, OpenOptions};
 use client::{Cluster, Error, ErrorCode, ErrorKind, Result};
 use tokio::sync::watch;
 
-use crate::{listener::Probe, request_health::RequestHealth};
+use crate::{
+    freeze::{FREEZE_MAX, FreezeGuard},
+    listener::Probe,
+    request_health::RequestHealth,
+};
 
 /// Time for the unacknowledged writes of clients that have gone to finish. They may be waiting for space.
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,6 +30,7 @@ const ORPHAN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Export {
     pub image: Image,
     pub health: Arc<RequestHealth>,
+    pub guard: FreezeGuard,
     /// The socket of a mapped device.
     pub device: Option<Probe>,
 
@@ -36,7 +41,9 @@ pub(crate) struct Export {
 impl Export {
     /// The export of a mapped device with this socket. It belongs to no [`Exports`].
     pub fn of_device(image: Image, socket: Probe) -> Self {
-        Self { health: RequestHealth::start(&image), device: Some(socket), image, open_token: watch::channel(()).1 }
+        // The kernel gives up only by closing the socket, so no freeze makes its requests outdated.
+        let (health, guard) = (RequestHealth::start(&image), FreezeGuard::new(&image, Duration::MAX));
+        Self { health, guard, device: Some(socket), image, open_token: watch::channel(()).1 }
     }
 
     /// Runs a change. `None` if the kernel has given the change up by closing the socket of the device.
@@ -113,7 +120,8 @@ impl Exports {
         }
         let key = (spec.pool, image.id().to_owned());
         let (health, open_token) = (RequestHealth::start(&image), self.open_tokens.subscribe());
-        let export = Arc::new(Export { health, device: None, image, open_token });
+        let guard = FreezeGuard::new(&image, FREEZE_MAX);
+        let export = Arc::new(Export { health, guard, device: None, image, open_token });
         if export.image.is_read_only() {
             return Ok(export);
         }

@@ -6,6 +6,7 @@
 
 mod connection;
 mod exports;
+mod freeze;
 pub mod kernel;
 mod listener;
 mod memory;

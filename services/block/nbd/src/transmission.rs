@@ -53,7 +53,7 @@ pub(crate) async fn serve(
         tokio::select! {
             end = receive(reader, &export, agreement, &budget, metrics, (&replies, &outdated), &mut requests) => end,
             () = outdated.notified() => {
-                Err(probe.error().unwrap_or_else(|| io::Error::other("another writer of the image has fenced this server")))
+                Err(probe.error().unwrap_or_else(|| io::Error::other("the image was used while this server was silent")))
             }
             error = probe.broken() => Err(error),
             () = replies.closed() => Err(io::ErrorKind::BrokenPipe.into()),
@@ -64,7 +64,10 @@ pub(crate) async fn serve(
             export.image.order_changes();
         })
     };
-    let (received, sent) = tokio::join!(receiving, send(writer, pending));
+    let (received, sent) = tokio::select! {
+        ended = async { tokio::join!(receiving, send(writer, pending)) } => ended,
+        never = export.guard.tick() => match never {},
+    };
     requests.detach_all();
     // The export stays shared meanwhile, so that the reads and flushes of a new connection cover the cached writes.
     export.image.flush_cache().await.map_err(io::Error::other)?;
@@ -82,7 +85,7 @@ async fn receive(
     requests: &mut JoinSet<()>,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(BUFFER_BYTES, reader);
-    let mut has_flushed = false;
+    let (opened, mut has_flushed) = (export.guard.now(), false);
     loop {
         let mut header = [0; REQUEST_HEADER_BYTES];
         reader.read_exact(&mut header).await?;
@@ -108,7 +111,11 @@ async fn receive(
                 Ok(command) => {
                     let work = pin!(execute_counted(&export, &request, command, payload, &metrics));
                     let is_change = matches!(command, Command::Write | Command::Trim | Command::WriteZeroes { .. });
-                    let result = if is_change { export.unless_unmapped(work).await } else { Some(work.await) };
+                    let result = if is_change {
+                        export.guard.run(opened, export.unless_unmapped(work)).await.flatten()
+                    } else {
+                        Some(work.await)
+                    };
                     match result {
                         None => return outdated.notify_one(),
                         Some(Err(error)) if export.is_superseded(&error) => return outdated.notify_one(),
