@@ -106,6 +106,28 @@ impl Outbox {
     }
 }
 
+/// An update in flight. Dropping it records the outcome, so a cancelled update counts like one that has failed.
+struct Attempt<'a> {
+    outbox: &'a Outbox,
+    sent: &'a Notify,
+    /// Once there is a reply: the leaf that has the messages, if the update was applied.
+    reply: Option<Option<LeafId>>,
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        let mut pending = self.outbox.pending();
+        pending.last_update = Some(boot_clock_now());
+        pending.updates += 1;
+        let number = pending.updates;
+        match self.reply {
+            Some(leaf) => pending.leaves.extend(leaf.map(|leaf| (leaf, number))),
+            None => pending.is_uncertain = true,
+        }
+        self.sent.notify_one();
+    }
+}
+
 #[derive(Debug)]
 pub struct Outboxes {
     /// Has the key `WRITER INDEX` for each announcement.
@@ -154,18 +176,10 @@ impl Outboxes {
                 *is_announced = true;
             }
         };
-        let updated = index.submit(update, attachment).await;
-        let mut pending = index.outbox.pending();
-        pending.last_update = Some(boot_clock_now());
-        pending.updates += 1;
-        let number = pending.updates;
-        match updated {
-            Ok((Updated::Applied(leaf), _)) => drop(pending.leaves.insert(leaf, number)),
-            Ok(_) => {}
-            Err(_) => pending.is_uncertain = true,
-        }
-        self.sent.notify_one();
-        updated
+        let mut attempt = Attempt { outbox: &index.outbox, sent: &self.sent, reply: None };
+        let (updated, full) = index.submit(update, attachment).await?;
+        attempt.reply = Some(if let Updated::Applied(leaf) = &updated { Some(*leaf) } else { None });
+        Ok((updated, full))
     }
 
     async fn drain_leaf(&self, index: &OpenIndex, leaf: LeafId) -> Result<()> {
@@ -269,5 +283,20 @@ impl Outboxes {
             self.object.omap_remove([[&writer.to_be_bytes(), name.as_bytes()].concat()]).await?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_update_without_a_reply_makes_every_leaf_suspect() {
+        for reply in [None, Some(None)] {
+            let (outbox, sent) = (Outbox::default(), Notify::new());
+            drop(Attempt { outbox: &outbox, sent: &sent, reply });
+            let pending = outbox.pending();
+            assert_eq!((pending.is_uncertain, pending.last_update.is_some()), (reply.is_none(), true));
+        }
     }
 }
