@@ -1,6 +1,7 @@
 //! `ika host`, `ika device` and `ika upgrade`: connects, runs the operations of `local::hosts`, and prints the results.
 
 use std::{
+    collections::BTreeSet,
     path::{Path, absolute},
     process::ExitCode,
 };
@@ -109,7 +110,10 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
                 let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "ALLOWED", "DAEMONS"];
-                return Ok(console.show(|| table(header, hosts.iter().map(host_row)), || json!(hosts))?);
+                let map = cluster.map();
+                let down = map.osds.iter().filter(|(_, osd)| !osd.up).map(|(id, _)| format!("osd.{id}")).collect();
+                let rows = || table(header, hosts.iter().map(|host| host_row(host, &down)));
+                return Ok(console.show(rows, || json!(hosts))?);
             }
             HostVerb::Run { .. } | HostVerb::Exec { .. } | HostVerb::SetAddress(_) | HostVerb::Options(_) => {
                 unreachable!("these commands need no connection")
@@ -140,13 +144,15 @@ fn run_agent(data: &Path) -> Result<()> {
     })
 }
 
-fn host_row(host: &Host) -> [String; 7] {
+/// A dead host reports nothing, so its last report is corrected by the names of the OSDs that the map has `down`.
+fn host_row(host: &Host, down: &BTreeSet<String>) -> [String; 7] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
     let limit = SILENT_AFTER_SECONDS + if status.reports_hourly { 3600 } else { 0 };
     let note = if silence > limit { format!(" (no report for {} min)", silence / 60) } else { String::new() };
     let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
         (None, _) => format!("{name} (stopped)"),
+        (Some(_), _) if down.contains(name) => format!("{name} (down)"),
         (Some(_), true) => format!("{name} (outdated)"),
         (Some(_), false) if name.starts_with("nfs.") && !status.failover.serves_nfs => format!("{name} (standby)"),
         (Some(_), false) => name.clone(),
