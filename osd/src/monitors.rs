@@ -35,6 +35,17 @@ const SUBSCRIBE_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 type Pacer<T> = Arc<Mutex<ReportPacer<T>>>;
 
+/// A report without what also changes on an idle OSD: the store's counters, and the size of a shared file system.
+fn without_noise(report: &StatisticsReport) -> StatisticsReport {
+    const STEP_BYTES: u64 = 256 << 20;
+    let mut steady = StatisticsReport { store: None, ..report.clone() };
+    let usage = &mut steady.osd.usage;
+    for bytes in [&mut usage.total_bytes, &mut usage.used_bytes, &mut usage.metadata_bytes] {
+        *bytes /= STEP_BYTES;
+    }
+    steady
+}
+
 /// Numbers the statistics reports from 1, so that a caller can wait until a new one has reached the manager.
 #[derive(Debug, Default)]
 pub(crate) struct ReportSequence {
@@ -212,8 +223,8 @@ impl Monitors {
     pub fn report_statistics(&self, manager: SocketAddr, report: StatisticsReport) {
         let interval = self.interval(ClusterMap::idle_interval);
         let (managers, reports) = (self.managers.clone(), Arc::clone(&self.reports));
-        self.send_paced(&self.statistics, interval, (manager, report), |(_, report)| {
-            let request = ControlRequest::Statistics(Box::new(report.clone()));
+        self.send_paced(&self.statistics, interval, (manager, without_noise(&report)), |_| {
+            let request = ControlRequest::Statistics(Box::new(report));
             let number = reports.sent.fetch_add(1, Ordering::Relaxed) + 1;
             async move {
                 let reply = managers.poll_at(manager, request, ANSWER_DEADLINE).await?;

@@ -14,6 +14,7 @@ mod mgr_commands;
 mod monitors;
 mod new_host;
 mod operator;
+mod paced_reports;
 mod partitioned_osds;
 mod quota;
 mod recovery;
