@@ -36,6 +36,8 @@ const ALIVE_WITHIN: Duration = Duration::from_millis(2500);
 const BOTH_SIDES_REPORT_WITHIN: Duration = Duration::from_secs(2);
 /// For this long an OSD that was down loses against OSDs that stayed up, because those have the newer data.
 const REJOINED_FOR: Duration = Duration::from_secs(30);
+/// Each epoch costs every OSD a message and a report. For each OSD, a large cluster waits this long for further reports.
+const WAVE_MAX_PER_OSD: Duration = Duration::from_micros(300);
 
 /// An OSD was marked down and came back as the same process: it had not died but was slow.
 ///
@@ -90,6 +92,9 @@ pub(crate) fn note_report(now: Time, memory: &mut Memory, map: &ClusterMap, fail
             reports.remove(&failure.reporter);
         }
         evidence @ (FailureEvidence::Silent(_) | FailureEvidence::Refused | FailureEvidence::Closed) => {
+            if !reports.contains_key(&failure.reporter) {
+                memory.failure_wave = Some((memory.failure_wave.map_or(now, |(first, _)| first), now));
+            }
             let since = reports.get(&failure.reporter).map_or(now, |report| report.since);
             reports.insert(failure.reporter, Report { at: now, since, evidence });
         }
@@ -102,9 +107,19 @@ pub(crate) fn plan_failures(now: Time, settings: &Settings, memory: &mut Memory,
     if draft.map().flags.contains(ClusterFlags::NODOWN) {
         return Ok(());
     }
-    plan_reported(now, settings, memory, draft)?;
+    if !awaits_more_reports(now, memory, draft.map()) {
+        plan_reported(now, settings, memory, draft)?;
+    }
     separation::plan_separated(now, memory, draft)?;
     plan_silent(now, settings, memory, draft)
+}
+
+/// Whether new reports still arrive, as after the loss of a rack. A pause of a quarter of the longest wait ends the wave.
+fn awaits_more_reports(now: Time, memory: &mut Memory, map: &ClusterMap) -> bool {
+    let wait_max = WAVE_MAX_PER_OSD * u32::try_from(map.osds.len()).unwrap_or(u32::MAX);
+    let lasts = |(first, newest): &(Time, Time)| now.since(*first) < wait_max && now.since(*newest) < wait_max / 4;
+    memory.failure_wave = memory.failure_wave.filter(|wave| map.paces_reports() && lasts(wave));
+    memory.failure_wave.is_some()
 }
 
 /// Marks down the OSDs with enough reports. In a network partition these are the OSDs of both sides (decision 0066).

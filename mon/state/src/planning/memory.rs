@@ -106,6 +106,8 @@ impl ClientBlock {
 pub(crate) struct Memory {
     pub osds: BTreeMap<OsdId, Heard>,
     pub failures: BTreeMap<OsdId, BTreeMap<OsdId, Report>>,
+    /// When the first and the newest of the reports arrived that a large cluster publishes together.
+    pub failure_wave: Option<(Time, Time)>,
     /// OSDs that stay down although they live.
     pub kept_down: BTreeMap<OsdId, KeptDown>,
     /// How much longer than others an OSD may be silent, since when.

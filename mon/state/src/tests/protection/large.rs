@@ -40,6 +40,24 @@ fn silence_marks_an_idle_osd_down_at_once_and_a_closed_port_waits_for_the_other_
 }
 
 #[test]
+fn a_wave_of_failure_reports_delays_its_epoch_for_a_limited_time() {
+    let mut fleet = idle_cluster();
+    let evidence = FailureEvidence::Silent(Duration::from_secs(5));
+    for target in 0..15 {
+        for reporter in [100, 200].map(OsdId) {
+            let failure = OsdFailure { reporter, target: OsdId(target), nonce: BootNonce(1), evidence };
+            fleet.rig.ask(EntityName::osd(reporter), ControlRequest::Failure(failure));
+        }
+        fleet.rig.wait(Duration::from_millis(20));
+        // 450 OSDs wait for at most 135 ms, and the leader looks every 100 ms.
+        assert!(target > 5 || fleet.rig.map().is_up(OsdId(0)), "published after the reports about osd.{target}");
+    }
+    assert!(!fleet.rig.map().is_up(OsdId(0)), "the wave has held the first failure back for 300 ms");
+    (0..2).for_each(|_| fleet.rig.wait(Duration::from_millis(500)));
+    assert!((0..15).all(|osd| !fleet.rig.map().is_up(OsdId(osd))));
+}
+
+#[test]
 fn the_boots_of_one_round_publish_one_crush_map() {
     let mut rig = Rig::new();
     rig.held = true;
