@@ -48,6 +48,8 @@ const FORWARD_TIMEOUT: Duration = Duration::from_secs(4);
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long a watch waits for a change. A client gives each monitor five seconds to reply.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// In a large cluster, each write would wake the watches of all hosts. They look at the writes of this time together.
+const LARGE_WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before the same leader is asked again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Minimum interval of the census that lets health report a finished upgrade.
@@ -218,6 +220,9 @@ impl Service {
             let digest = watch.digest(&self.shared.read(), &peer.entity, patterns)?;
             if digest != seen || !self.wait_for_entry(sequence, deadline).await {
                 return Ok(digest);
+            }
+            if self.shared.read().map().is_some_and(|map| map.paces_reports()) {
+                platform::pause(LARGE_WATCH_PAUSE.min(deadline.saturating_duration_since(Instant::now()))).await;
             }
         }
     }

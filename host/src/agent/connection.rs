@@ -28,6 +28,8 @@ use crate::{
 
 /// One attempt of a watch, including the three seconds for which the monitors delay it.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// In a large cluster, this many watches without a change share one query. The monitors count a query for 25 s.
+const QUIET_WATCHES: usize = 5;
 
 /// A connection with the key of a host's agent.
 #[derive(Debug, Clone)]
@@ -75,11 +77,17 @@ impl MonitorState {
         let own =
             [HOST_REQUEST, HOST_ASSIGNMENT, ALLOWED_ROLES, DISK_REQUEST, NBD_KEY, NFS_KEY].map(|kind| kind.of(host));
         let keys: Vec<&str> = own.iter().map(|key| &**key).chain([FLOATING_ADDRESS.pattern]).collect();
-        let digest = match cluster.with_timeouts(None, Some(WATCH_TIMEOUT)).watch_records(&keys, self.digest).await {
-            // A slow monitor has too little time left after the delay. The next command shows whether any replies.
-            Err(error) if error.kind == ErrorKind::Retry => self.digest.wrapping_add(1),
-            digest => digest?,
-        };
+        let mut digest = self.digest;
+        for _ in 0..if cluster.map().paces_reports() { QUIET_WATCHES } else { 1 } {
+            digest = match cluster.with_timeouts(None, Some(WATCH_TIMEOUT)).watch_records(&keys, self.digest).await {
+                // A slow monitor has too little time left after the delay. The next command shows whether any replies.
+                Err(error) if error.kind == ErrorKind::Retry => self.digest.wrapping_add(1),
+                digest => digest?,
+            };
+            if digest != self.digest {
+                break;
+            }
+        }
         // This also reports the agent's release. Monitors before release 5 do not know the command.
         let state = match query(cluster, "mon watch", &[("kind", "agent"), ("id", host)]).await {
             Err(error) if has_kind(&error, ErrorKind::Invalid) => query(cluster, "mon stat", &[]).await,

@@ -53,13 +53,19 @@ struct Silence {
     observed: Time,
 }
 
+impl Silence {
+    fn is_current(&self, now: Time) -> bool {
+        now.since(self.observed) <= ROUND_GAP_MAX
+    }
+}
+
 impl Silences {
     /// Time in which no host could report does not count.
     fn observe(&mut self, host: &Host, now: Time) -> Duration {
         let silences = &mut self.0;
-        silences.retain(|_, silence| now.since(silence.observed) <= ROUND_GAP_MAX);
         let reported_ms = host.status.reported_ms;
-        let known = silences.get(&host.name).filter(|silence| silence.reported_ms == reported_ms);
+        let known =
+            silences.get(&host.name).filter(|silence| silence.is_current(now) && silence.reported_ms == reported_ms);
         let since = known.filter(|_| !host.status.reports_hourly).map_or(now, |silence| silence.since);
         silences.insert(host.name.clone(), Silence { reported_ms, since, observed: now });
         now.since(since)
@@ -126,6 +132,7 @@ async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Opti
             host.assignment.roles.insert(HostRole::Mon);
         }
     }
+    silences.0.retain(|_, silence| silence.is_current(boot_clock_now()));
     let silences: Vec<Duration> = hosts.iter().map(|host| silences.observe(host, boot_clock_now())).collect();
     let kind = spread_over(cluster, &hosts).await?;
     let sites: Vec<Site> =
