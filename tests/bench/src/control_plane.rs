@@ -184,6 +184,21 @@ async fn measure_idle(cluster: &TestCluster, leader: &str, duration: Duration) -
     Ok(())
 }
 
+/// Real OSDs have their own machines, so the stand-ins leave the cores to the daemons. Later threads inherit the priority.
+fn lower_own_priority() -> Result<()> {
+    let mut renice = std::process::Command::new("renice");
+    renice.args(["10", "-p"]);
+    for thread in fs::read_dir("/proc/self/task")? {
+        renice.arg(thread?.file_name());
+    }
+    let output = renice.output().context("run renice")?;
+    // A thread may have ended meanwhile.
+    if !output.status.success() {
+        eprintln!("some stand-ins keep their priority: {}", String::from_utf8_lossy(&output.stderr).trim());
+    }
+    Ok(())
+}
+
 pub(crate) async fn run(Arguments { hosts, seconds, config }: Arguments) -> Result<()> {
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max)?;
@@ -201,6 +216,8 @@ pub(crate) async fn run(Arguments { hosts, seconds, config }: Arguments) -> Resu
         "balancer off",
         // The stand-ins are silent during the setup, whose epochs would otherwise go to each of them.
         "osd set nodown",
+        // Stand-ins send no beacon while their process places the PGs of a new map, and they share the daemons' cores.
+        "config set global mon_osd_report_timeout 10min",
     ] {
         command(operator, line).await?;
     }
@@ -231,6 +248,7 @@ pub(crate) async fn run(Arguments { hosts, seconds, config }: Arguments) -> Resu
 
     // This process runs the first rack, which fails, and at least the three that report its failure.
     eprintln!("starting the stand-ins");
+    lower_own_priority()?;
     members.sort_by_key(|host| host.number % RACKS);
     let mut children = Vec::new();
     for share in members.chunks(PROCESS_HOSTS_MAX).skip(1) {

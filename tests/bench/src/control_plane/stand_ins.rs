@@ -42,6 +42,8 @@ use super::{CALL_TIMEOUT, NONCE, OSD_BYTES, PGS_PER_OSD, RACKS, call, call_until
 
 /// OSDs that make their handshakes at the same time.
 const STARTS_AT_ONCE: usize = 50;
+/// As in the agent of a large cluster, this many watches without a change share one query.
+const QUIET_WATCHES: u64 = 5;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// An enrolled host.
@@ -246,7 +248,7 @@ impl Osd {
 }
 
 /// Watches the host's request, and stores its status once a minute.
-async fn run_agent(monitors: ControlClient, host: u32) -> Result<()> {
+async fn run_agent(monitors: ControlClient, host: u32, is_paced: bool) -> Result<()> {
     let osds = || osds_of(host).map(|osd| format!("osd.{osd}"));
     let disks: Vec<Value> = osds().map(|osd| json!({ "path": format!("/dev/{osd}"), "daemons": [osd] })).collect();
     let daemons: BTreeMap<String, Value> = osds().map(|osd| (osd, json!({ "pid": 7 }))).collect();
@@ -270,6 +272,7 @@ async fn run_agent(monitors: ControlClient, host: u32) -> Result<()> {
         let (patterns, wait) = (vec![format!("host/host{host}/request")], Duration::from_secs(3));
         let watch = ControlMessage::Record { id, request: RecordRequest::Watch { patterns, seen, wait } };
         match monitors.send(&watch.into(), CALL_TIMEOUT).await.and_then(MessageReply::try_from) {
+            Ok(MessageReply::Digest(digest)) if digest == seen && is_paced && sequence % QUIET_WATCHES != 0 => continue,
             Ok(MessageReply::Digest(digest)) => seen = digest,
             // As for a real agent, the next command shows whether any monitor replies.
             Err(error) if [ErrorKind::Retry, ErrorKind::Closed].contains(&error.kind) => {}
@@ -310,7 +313,7 @@ impl StandIns {
         }
         for Host { number, agent_key, .. } in hosts {
             let agent = connect(config, &format!("client.host.host{number}"), agent_key, None)?;
-            started.tasks_of(*number).spawn(run_agent(agent, *number));
+            started.tasks_of(*number).spawn(run_agent(agent, *number, map.paces_reports()));
             pause(SECOND / 100).await;
         }
         Ok(started)
