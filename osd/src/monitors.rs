@@ -82,6 +82,7 @@ pub(crate) struct Monitors {
     questions: Arc<Semaphore>,
     events: mpsc::Sender<WorkerEvent>,
     epoch: Arc<AtomicU32>,
+    is_stopping: Arc<AtomicBool>,
     has_logged_refusal: Arc<AtomicBool>,
     has_logged_lost_address: Arc<AtomicBool>,
     map: watch::Sender<Option<Arc<PublishedMap>>>,
@@ -103,6 +104,7 @@ impl Monitors {
             questions: Arc::new(Semaphore::new(QUESTIONS_MAX)),
             events,
             epoch: Arc::default(),
+            is_stopping: Arc::default(),
             has_logged_refusal: Arc::default(),
             has_logged_lost_address: Arc::default(),
             map: watch::Sender::new(None),
@@ -124,8 +126,17 @@ impl Monitors {
         }
     }
 
+    /// From now on, no PG of this OSD starts a new interval. A peer that stops at the same time may leave first. If this
+    /// OSD then became active alone, the peer's copy would no longer be known to be complete.
+    pub fn note_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
     /// Asks; the answer becomes an event.
     pub fn ask(&self, request: ControlRequest) {
+        if matches!(request, ControlRequest::UpThru { .. }) && self.is_stopping.load(Ordering::Relaxed) {
+            return;
+        }
         let Ok(permit) = self.questions.clone().try_acquire_owned() else {
             tracing::debug!(?request, "too many questions to monitors in flight; this one will be asked again");
             return;
@@ -351,5 +362,31 @@ pub(crate) async fn report_condition(
             monitors.call(command, timeout).await?.into_answer().map(drop)
         }
         (reply, _) => reply.map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{BootNonce, ClusterId, EntityName, OsdId, Uuid};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stopping_osd_starts_no_interval() {
+        let (osd, nonce, credential) = (OsdId(0), BootNonce(1), net::ClusterKey::new([7; 32]).into());
+        let cluster = ClusterId(Uuid::from_random([1; 16]));
+        let identity = Identity { cluster, entity: EntityName::osd(osd), nonce, credential };
+        let client = ControlClient::new(identity.clone(), Vec::new());
+        let monitors = Monitors::new(client, identity, mpsc::channel(1).0, BootHold::default());
+        let requests_after_one_more = || {
+            monitors.ask(ControlRequest::UpThru { osd, nonce, epoch: Epoch(2) });
+            QUESTIONS_MAX - monitors.questions.available_permits()
+        };
+        let count = async {
+            let before = requests_after_one_more();
+            monitors.note_stopping();
+            (before, requests_after_one_more())
+        };
+        assert_eq!(tokio::task::LocalSet::new().run_until(count).await, (1, 1));
     }
 }

@@ -188,6 +188,7 @@ async fn serve(
     let window = Window::new(worker.completions.clone());
     let shutdown = async {
         shutdown.await;
+        monitors.note_stopping();
         wait_for_floors(&window).await;
     };
     let (worker, outcome) = run_as_task(worker, inbox, shutdown).await;
