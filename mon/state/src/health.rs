@@ -65,7 +65,7 @@ pub(crate) struct Condition {
     pub effect: &'static str,
     /// What clears the check, in whole sentences.
     pub remedy: &'static str,
-    /// The first command to run.
+    /// The first command to run. `ika why` replaces the words in capitals that the check's [`Problem`] has values for.
     pub next: &'static str,
     /// The guide, as a path from the top of the repository.
     pub guide: &'static str,
@@ -91,12 +91,14 @@ pub(crate) struct Problem {
     pub summary: String,
     pub count: u64,
     pub detail: Vec<String>,
+    /// The placeholders of the row's texts, such as `POOL`, with their values for the first line of detail.
+    values: Vec<(&'static str, String)>,
 }
 
 impl Problem {
     fn new(summary: String, detail: Vec<String>) -> Self {
         let count = u64::try_from(detail.len()).unwrap_or(u64::MAX);
-        Self { summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect() }
+        Self { summary, count, detail: detail.into_iter().take(DETAIL_MAX).collect(), values: Vec::new() }
     }
 
     /// `None` without any detail.
@@ -107,6 +109,38 @@ impl Problem {
     /// Like [`Self::of`]. The summary is the number of lines, followed by `what`.
     fn counted(what: &str, detail: Vec<String>) -> Option<Self> {
         Self::of(format!("{} {what}", detail.len()), detail)
+    }
+
+    /// Gives a placeholder its value. Operators paste the commands into a shell, so a name that a shell or the command
+    /// would interpret keeps its placeholder.
+    fn with(mut self, placeholder: &'static str, value: impl ToString) -> Self {
+        let value = value.to_string();
+        let is_plain = value.chars().all(|letter| letter.is_alphanumeric() || "-_.,+".contains(letter));
+        if is_plain && value.starts_with(|letter| letter != '-') {
+            self.values.push((placeholder, value));
+        }
+        self
+    }
+
+    /// Like [`Self::with`], for a check that can be raised without a line of detail.
+    fn with_first(self, placeholder: &'static str, values: impl IntoIterator<Item: ToString>) -> Self {
+        match values.into_iter().next() {
+            Some(value) => self.with(placeholder, value),
+            None => self,
+        }
+    }
+
+    /// A text of the check's row, with the known values in the place of their placeholders.
+    pub fn fill(&self, text: &str) -> String {
+        let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
+        let mut filled = String::new();
+        for part in text.split_inclusive(is_separator) {
+            let word = part.trim_end_matches(is_separator);
+            let known = self.values.iter().find(|(placeholder, _)| *placeholder == word);
+            filled.push_str(known.map_or(word, |(_, value)| value.as_str()));
+            filled.push_str(&part[word.len()..]);
+        }
+        filled
     }
 }
 
@@ -152,4 +186,19 @@ pub(crate) fn note_report(
 
 fn plural(count: usize, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Problem;
+
+    #[test]
+    fn only_whole_placeholders_are_filled_and_only_with_plain_names() {
+        let filled =
+            |name| Problem::new(String::new(), Vec::new()).with("POOL", name).fill("POOL_FULL: `ika POOL` APP");
+        assert_eq!(filled(".s3.data"), "POOL_FULL: `ika .s3.data` APP");
+        for name in ["a;reboot", "$(id)", "it's", "--help", ""] {
+            assert_eq!(filled(name), "POOL_FULL: `ika POOL` APP");
+        }
+    }
 }

@@ -22,24 +22,26 @@ fn finding(says: impl Into<String>, next: impl Into<String>) -> Finding {
     Finding { says: says.into(), evidence: Vec::new(), next: next.into() }
 }
 
+fn explain((check, mut problem): (&health::Condition, health::Problem)) -> Finding {
+    if problem.detail.iter().all(|line| line.starts_with("pg ")) {
+        health::pgs::shorten_pg_list(&mut problem.detail, "`ika health detail` lists more PGs".to_owned());
+    }
+    let says = format!("{}: {}: {}", check.code, problem.summary, problem.fill(check.effect));
+    Finding { says, next: problem.fill(check.next), evidence: problem.detail }
+}
+
 fn of_health(view: &View<'_>) -> Vec<Finding> {
-    let explain = |(check, mut problem): (&health::Condition, health::Problem)| {
-        if problem.detail.iter().all(|line| line.starts_with("pg ")) {
-            health::pgs::shorten_pg_list(&mut problem.detail, "`ika health detail` lists more PGs".to_owned());
-        }
-        let says = format!("{}: {}: {}", check.code, problem.summary, check.effect);
-        Finding { says, evidence: problem.detail, next: check.next.into() }
-    };
     health::checks(view).into_iter().map(explain).collect()
 }
 
 /// Explains a check, whether or not it is raised.
 fn of_check(view: &View<'_>, check: &health::Condition) -> Vec<Finding> {
-    let raised = of_health(view).into_iter().find(|found| found.says.starts_with(&format!("{}: ", check.code)));
+    let raised = health::checks(view).into_iter().find(|(raised, _)| raised.code == check.code);
+    let remedy = raised.as_ref().map_or_else(|| check.remedy.to_owned(), |(_, problem)| problem.fill(check.remedy));
     vec![
-        raised.unwrap_or_else(|| finding(format!("the monitors do not report {} now", check.code), "")),
+        raised.map_or_else(|| finding(format!("the monitors do not report {} now", check.code), ""), explain),
         finding(format!("cause: {}", check.cause), ""),
-        Finding { evidence: vec![format!("see {}", check.guide)], ..finding(format!("remedy: {}", check.remedy), "") },
+        Finding { evidence: vec![format!("see {}", check.guide)], ..finding(format!("remedy: {remedy}"), "") },
     ]
 }
 

@@ -22,16 +22,15 @@ use crate::{
 
 pub(super) fn osd_down(view: &View<'_>) -> Option<Problem> {
     let map = view.map.map();
-    let detail: Vec<String> = map
-        .osds
-        .iter()
-        .filter(|(_, osd)| !osd.up && osd.is_in())
+    let mut down = map.osds.iter().filter(|(_, osd)| !osd.up && osd.is_in());
+    let detail: Vec<String> = down
+        .clone()
         .map(|(id, osd)| match super::symptoms::down_cause(view, *id) {
             Some(cause) => format!("osd.{id} (host={}) is down: {cause}", osd.host),
             None => format!("osd.{id} (host={}) is down", osd.host),
         })
         .collect();
-    Problem::counted("osds down", detail)
+    Some(Problem::counted("osds down", detail)?.with("N", down.next()?.0))
 }
 
 pub(super) fn osd_host_down(view: &View<'_>) -> Option<Problem> {
@@ -49,7 +48,9 @@ pub(super) fn osd_host_down(view: &View<'_>) -> Option<Problem> {
         .map(|(host, (count, _))| format!("host {host} ({}) is down{}", plural(*count, "osd", "osds"), with(host)))
         .collect();
     let summary = format!("{} down", plural(detail.len(), "host", "hosts"));
-    Problem::of(summary, detail)
+    let (first, _) = hosts.iter().find(|(_, (_, up))| *up == 0)?;
+    let (osd, _) = view.map.map().osds.iter().find(|(_, osd)| osd.is_in() && osd.host.as_str() == *first)?;
+    Some(Problem::new(summary, detail).with("N", osd))
 }
 
 pub(super) fn osdmap_flags(view: &View<'_>) -> Option<Problem> {
@@ -59,14 +60,15 @@ pub(super) fn osdmap_flags(view: &View<'_>) -> Option<Problem> {
     }
     let names = flags.to_string();
     let detail = names.split(',').map(|name| format!("flag {name} is set")).collect();
-    Some(Problem::new(format!("{names} flag(s) set"), detail))
+    Some(Problem::new(format!("{names} flag(s) set"), detail).with("FLAG", names.split(',').next()?))
 }
 
 pub(super) fn osd_flags(view: &View<'_>) -> Option<Problem> {
-    let flagged = view.map.map().osds.iter().filter(|(_, osd)| osd.flags != ClusterFlags::default());
-    let detail: Vec<String> = flagged.map(|(id, osd)| format!("osd.{id} has flags {}", osd.flags)).collect();
+    let mut flagged = view.map.map().osds.iter().filter(|(_, osd)| osd.flags != ClusterFlags::default());
+    let detail: Vec<String> = flagged.clone().map(|(id, osd)| format!("osd.{id} has flags {}", osd.flags)).collect();
     let summary = format!("{} per-OSD flags set", plural(detail.len(), "OSD has", "OSDs have"));
-    Problem::of(summary, detail)
+    let (id, osd) = flagged.next()?;
+    Some(Problem::new(summary, detail).with("FLAG", osd.flags).with("ID", id))
 }
 
 pub(super) fn too_few_osds(view: &View<'_>) -> Option<Problem> {
@@ -86,7 +88,7 @@ pub(super) fn slow_ops(view: &View<'_>) -> Option<Problem> {
     let total: u64 = slow.iter().map(|osd| u64::from(osd.slow_ops)).sum();
     let detail: Vec<String> = slow.iter().map(|osd| format!("osd.{} has {} slow ops", osd.osd, osd.slow_ops)).collect();
     let summary = format!("{total} slow ops, {} affected", plural(detail.len(), "osd", "osds"));
-    Problem::of(summary, detail)
+    Some(Problem::new(summary, detail).with("N", slow.first()?.osd))
 }
 
 /// Ceph knows no such check: a device that is not dead but far slower than its like slows down everybody who writes to it.

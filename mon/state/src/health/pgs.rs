@@ -46,8 +46,9 @@ pub(crate) fn pg_check(view: &View<'_>, what: &str, is: impl Fn(PgStateFlags) ->
         return None;
     }
     let rows = digest.pgs_not_clean.iter().filter(|row| is(row.state));
-    let detail: Vec<String> = rows.map(|row| describe(view, row)).take(DETAIL_MAX).collect();
-    Some(Problem { summary: format!("{what}: {count} pgs {}", pg_words(view, &is)), count, detail })
+    let detail: Vec<String> = rows.clone().map(|row| describe(view, row)).take(DETAIL_MAX).collect();
+    let problem = Problem::new(format!("{what}: {count} pgs {}", pg_words(view, &is)), detail);
+    Some(Problem { count, ..problem.with_first("PGID", rows.map(|row| row.pg)) })
 }
 
 /// `undersized, degraded`: the words that occur among the groups for which `is` holds.
@@ -102,7 +103,7 @@ pub(super) fn pg_availability(view: &View<'_>) -> Option<Problem> {
         (None, unknown) => {
             let summary = format!("Reduced data availability: {unknown} pgs unknown");
             let detail = vec![format!("{unknown} pgs have not been reported by any OSD")];
-            Some(Problem { summary, count: unknown, detail })
+            Some(Problem { count: unknown, ..Problem::new(summary, detail) })
         }
     }
 }
@@ -130,9 +131,9 @@ pub(super) fn osd_scrub_errors(view: &View<'_>) -> Option<Problem> {
     }
     let errors = |row: &PgStatistics| row.scrub.as_ref().map_or(0, |scrub| scrub.errors);
     let rows = digest.pgs_not_clean.iter().filter(|row| errors(row) > 0);
-    let detail = rows.map(|row| format!("pg {} has {} inconsistent objects", row.pg, errors(row))).collect();
+    let detail = rows.clone().map(|row| format!("pg {} has {} inconsistent objects", row.pg, errors(row))).collect();
     let summary = format!("{} scrub errors", digest.scrub_errors);
-    let mut check = Problem::new(summary, detail);
+    let mut check = Problem::new(summary, detail).with_first("PGID", rows.map(|row| row.pg));
     check.count = digest.scrub_errors;
     Some(check)
 }

@@ -54,14 +54,15 @@ pub(super) fn pool_low_redundancy(view: &View<'_>) -> Option<Problem> {
 pub(super) fn pool_app_not_enabled(view: &View<'_>) -> Option<Problem> {
     let objects = usage::pool_sums(view);
     let is_used = |id: &PoolId| objects.get(id).is_some_and(|(objects, _)| *objects > 0);
-    let untold = view.map.map().pools.iter().filter(|(id, pool)| pool.applications.is_empty() && is_used(id));
+    let mut untold = view.map.map().pools.iter().filter(|(id, pool)| pool.applications.is_empty() && is_used(id));
     let detail: Vec<String> = untold
+        .clone()
         .map(|(_, pool)| {
             format!("application not enabled on pool '{0}'; run `osd pool application enable {0} APP`", pool.name)
         })
         .collect();
     let summary = format!("application not enabled on {}", plural(detail.len(), "pool(s)", "pool(s)"));
-    Problem::of(summary, detail)
+    Some(Problem::new(summary, detail).with("POOL", &untold.next()?.1.name))
 }
 
 /// Pools whose CRUSH rule yields fewer OSDs than `min_size`. A cluster without OSDs has `TOO_FEW_OSDS` instead.
@@ -79,10 +80,12 @@ pub(super) fn pool_unplaceable(view: &View<'_>) -> Option<Problem> {
 }
 
 pub(super) fn pool_full(view: &View<'_>) -> Option<Problem> {
-    let full = view.map.map().pools.values().filter(|pool| pool.flags.contains(PoolFlags::FULL_QUOTA));
-    let detail: Vec<String> =
-        full.map(|pool| format!("pool '{}' is full (reached its quota{})", pool.name, quotas::bounds(pool))).collect();
-    Problem::counted("pool(s) full", detail)
+    let mut full = view.map.map().pools.values().filter(|pool| pool.flags.contains(PoolFlags::FULL_QUOTA));
+    let detail: Vec<String> = full
+        .clone()
+        .map(|pool| format!("pool '{}' is full (reached its quota{})", pool.name, quotas::bounds(pool)))
+        .collect();
+    Some(Problem::counted("pool(s) full", detail)?.with("POOL", &full.next()?.name))
 }
 
 /// Pools that are far from the number of placement groups that fits them, where only the operator can change that.

@@ -52,33 +52,34 @@ pub(super) fn cut_off_hosts(_: &View<'_>, reports: &[Report<'_>]) -> Option<Prob
     Problem::counted("host(s) are cut off from the OSDs that serve", detail)
 }
 
-/// One line for each OSD that is up, from its own report or else from the `older` route.
+/// The OSDs that are up and have reported, and a line for each, from its own report or else from the `older` route.
 fn by_osd(
     view: &View<'_>,
     reports: &[Report<'_>],
     mut older: BTreeMap<OsdId, String>,
     line: impl Fn(OsdId, &str) -> String,
-) -> Vec<String> {
+) -> (Vec<OsdId>, Vec<String>) {
     older.extend(reports.iter().filter_map(|report| Some((report.sender.osd_id()?, report.detail.to_owned()))));
-    older.iter().filter(|(osd, _)| view.map.is_up(**osd)).map(|(osd, detail)| line(*osd, detail)).collect()
+    older.iter().filter(|(osd, _)| view.map.is_up(**osd)).map(|(osd, detail)| (*osd, line(*osd, detail))).unzip()
 }
 
 /// The detail is the number of objects.
 pub(super) fn damaged_objects(view: &View<'_>, reports: &[Report<'_>]) -> Option<Problem> {
-    let detail = by_osd(view, reports, old_routes::damaged_objects(view), |osd, count| {
+    let (osds, detail) = by_osd(view, reports, old_routes::damaged_objects(view), |osd, count| {
         format!(
             "osd.{osd} had damaged blocks in {count} objects; replace its device, or reset the count with \
              `ika tell osd.{osd} clear_shards_repaired`"
         )
     });
-    Problem::of(format!("too many repaired reads on {} OSDs", detail.len()), detail)
+    Some(Problem::new(format!("too many repaired reads on {} OSDs", detail.len()), detail).with("N", osds.first()?))
 }
 
 /// The detail is the damaged file.
 pub(super) fn damaged_databases(view: &View<'_>, reports: &[Report<'_>]) -> Option<Problem> {
     let remedy = "stop the OSD and run `ika store fsck DIR --repair` on its directory";
     let line = |osd, file: &str| format!("osd.{osd} cannot repair {file} of its database; {remedy}");
-    Problem::counted("OSDs have damaged metadata", by_osd(view, reports, old_routes::damaged_databases(view), line))
+    let (_, detail) = by_osd(view, reports, old_routes::damaged_databases(view), line);
+    Problem::counted("OSDs have damaged metadata", detail)
 }
 
 pub(super) fn s3_requests(_: &View<'_>, reports: &[Report<'_>]) -> Option<Problem> {

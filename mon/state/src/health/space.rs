@@ -130,7 +130,8 @@ fn overdue(verb: &str, pgs: &OverduePgs) -> Option<Problem> {
         _ => format!("pg {pg} not {verb} since {}", timestamp(*last_ms)),
     });
     let summary = format!("{} pgs not {verb} in time", pgs.count);
-    (pgs.count > 0).then(|| Problem { count: pgs.count, ..Problem::new(summary, detail.collect()) })
+    let problem = Problem { count: pgs.count, ..Problem::new(summary, detail.collect()) };
+    (pgs.count > 0).then(|| problem.with_first("PGID", pgs.listed.iter().map(|(pg, _)| pg)))
 }
 
 pub(super) fn osd_full(view: &View<'_>) -> Option<Problem> {

@@ -163,7 +163,8 @@ pub(super) fn check_links(view: &View<'_>) -> Option<Problem> {
     let suspects: Vec<&str> = neighbours.iter().filter(|(_, far)| far.len() == most).map(|(host, _)| *host).collect();
     let summary = format!("OSD heartbeats are often slow to and from {}", suspects.join(", "));
     let detail = links.iter().map(|(osd, link)| describe_link(map, *osd, link)).collect();
-    Some(Problem::new(summary, detail))
+    let mut ends = links.iter().flat_map(|(osd, link)| [*osd, link.peer]);
+    Some(Problem::new(summary, detail).with("N", ends.find(|osd| suspects.contains(&host_of(map, *osd)))?))
 }
 
 /// The evidence that the device of an OSD hangs, whether the OSD is up or down.

@@ -319,7 +319,7 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         cause: "A flag such as `noout` is set for single OSDs, as during the maintenance of their host.",
         effect: "an operator has set flags that disable normal behavior for these OSDs",
         remedy: "End the maintenance, or unset the flag.",
-        next: "ika osd unset-group FLAG OSD",
+        next: "ika osd unset-group FLAG ID",
         guide: "docs/operating/troubleshooting.md#recovery-does-not-finish",
     }
     "OSD_FULL" (Error, Computed(space::osd_full)) {
@@ -389,7 +389,7 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         cause: "An OSD's device has returned damaged blocks in more than 10 objects.",
         effect: "the device keeps returning damaged data and may fail",
         remedy: "Replace the disk, or reset the count with `ika tell osd.N clear_shards_repaired`.",
-        next: "ika osd out ID",
+        next: "ika osd out N",
         guide: "docs/operating/damage.md#failing-devices",
     }
     "OSD_UPGRADE_FINISHED" (Warning, Computed(monitors::upgrade_finished)) {

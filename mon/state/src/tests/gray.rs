@@ -377,6 +377,7 @@ fn a_lossy_link_is_named_with_both_ends_unless_all_links_are_slow() {
     for line in ["health detail", "why slow", "why osd 3"] {
         assert!(cluster.ask(line).contains(evidence), "{line}");
     }
+    assert!(cluster.ask("why slow").contains("ika why osd 3"), "the command names an OSD of the suspected host");
     cluster.pass(6);
     assert!(!is_raised(&mut cluster));
 }
@@ -444,6 +445,7 @@ fn why_shortens_a_long_list_of_pgs() {
     let why = cluster.ask("why PG_DAMAGED");
     assert_eq!(why.matches("of pool 'p'").count(), 5, "{why}");
     assert!(why.contains("`ika health detail` lists more PGs"), "{why}");
+    assert!(why.contains("`ika pg repair 1.0`"), "{why}");
     assert!(cluster.ask("health detail").contains("pg 1.7 of pool 'p'"));
 }
 

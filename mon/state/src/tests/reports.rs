@@ -72,6 +72,10 @@ fn damage_raises_the_same_check_from_a_report_and_from_the_space_report_of_an_ol
         assert_eq!(old.report(&osd(0), ConditionReport::new(code, "", detail)), ControlReply::Done);
         assert_eq!(check(&mut typed, code), check(&mut old, code));
     }
+    let ControlReply::Answer(why) = typed.command("why OSD_TOO_MANY_REPAIRS") else { panic!("no explanation") };
+    let findings: Value = serde_json::from_slice(&why.output).unwrap();
+    assert_eq!(findings[0]["next"], "ika osd out 0");
+    assert!(findings[2]["says"].as_str().unwrap().contains("`ika tell osd.0 clear_shards_repaired`"), "{findings}");
 }
 
 #[test]
