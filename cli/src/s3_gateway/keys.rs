@@ -1,6 +1,6 @@
 //! `ika s3 key create --bucket`, and the list of all keys.
 
-use client::Result;
+use client::{ErrorKind, Result};
 use s3::{Administration, GivenKey, KeyScope, ListedKey};
 use serde_json::{Value, json};
 
@@ -36,6 +36,12 @@ pub(super) async fn create(
     scope.bucket = arguments.bucket.unwrap_or_default();
     scope.prefix = arguments.prefix.unwrap_or_default();
     scope.is_read_only = arguments.read_only;
+    if let Err(mut error) = s3.bucket_owner(&scope.bucket).await {
+        if error.kind == ErrorKind::NotFound {
+            error.message += &format!("; create it with `ika s3 bucket create {}`", shell_word(&scope.bucket));
+        }
+        return Err(error);
+    }
     // Nothing may fail between the creation of the key and the output of its secret.
     let endpoint = s3.endpoint().await?;
     let key = s3.create_bucket_key(&scope, arguments.label.as_deref(), given).await?;
