@@ -7,6 +7,7 @@ use clap::{Arg, ArgAction, Command, ValueEnum};
 use super::*;
 
 const HEAD: &str = "\
+<!-- Generated from the declarations of the commands by `UPDATE=1 ./dev test -p ika page_of_commands`. -->
 # Commands
 
 This page is generated from the command declarations. It omits aliases and the commands that only daemons send. Where

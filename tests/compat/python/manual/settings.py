@@ -11,6 +11,7 @@ from .markdown import REPOSITORY
 
 PAGE = "docs/reference/settings.md"
 HEAD = """\
+<!-- Generated from `ika config help` by `UPDATE=1 ./dev test -p ika-tests-compat page_of_settings`. -->
 # Settings
 
 `ika config set WHO NAME VALUE` changes a setting, `ika config get WHO NAME` reads it, and `ika config rm WHO NAME`
