@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use map::{ErasureLayout, PublishedMap};
+use map::{ErasureLayout, PublishedMap, ROOM_DETOUR_BYTES_MIN};
 use types::{Extent, OsdId, Release, Time, simulation::SituationBug};
 use wire::{OpFailure, OpSuccess, SubOpResult, direct_read_of};
 
@@ -171,10 +171,21 @@ impl DirectReads {
         self.counts
     }
 
-    /// Whether the operation's form and size suit a direct read.
-    pub fn suits(&self, submission: &Submission) -> bool {
-        let read = || direct_read_of(&submission.ops, submission.may_fail);
-        self.bytes_min.is_some_and(|min| read().is_some_and(|(_, extent)| extent.length >= min))
+    /// Whether a direct read is possible and worth its second request. A smaller read is worth it if its data then stays
+    /// in the client's room.
+    pub fn suits(&mut self, now: Time, map: &PublishedMap, interval: &Interval, submission: &Submission) -> bool {
+        let Some(bytes_min) = self.bytes_min else { return false };
+        let Some((_, extent)) = direct_read_of(&submission.ops, submission.may_fail) else { return false };
+        if extent.length >= bytes_min {
+            return self.sources(now, map, interval).is_some();
+        }
+        if extent.length < ROOM_DETOUR_BYTES_MIN || !map.has_rooms() {
+            return false;
+        }
+        match (self.sources(now, map, interval), interval.primary) {
+            (Some((REPLICA_LAYOUT, replicas)), Some((primary, _))) => map.far_room(primary, replicas[0]).is_some(),
+            _ => false,
+        }
     }
 
     /// The layout and the OSDs from which a PG can be read directly now: all data shards, or the nearest replica.

@@ -25,6 +25,7 @@ use crate::{
     encoding::Checksums,
     footprint::Footprint,
     removed_snapshots::{Archives, RemovedSnapshots},
+    rooms::Rooms,
 };
 
 /// Ceph's number of the set of choose arguments that holds for pools without one of their own.
@@ -45,6 +46,8 @@ pub struct PublishedMap {
     archives: Arc<Archives>,
     /// Computed on first use, from the map alone.
     pub(crate) placed_shares: OnceLock<PlacedShares>,
+    /// Computed on first use, and shared by the epochs that have the same CRUSH map.
+    pub(crate) rooms: Arc<OnceLock<Rooms>>,
 }
 
 impl PublishedMap {
@@ -58,7 +61,8 @@ impl PublishedMap {
         let archives = Arc::new(map.decode_archives()?);
         check(&map)?;
         let weights = updated_weights(Vec::new(), &map, map.osds.iter());
-        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares: OnceLock::new() }))
+        let (placed_shares, rooms) = Default::default();
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares, rooms }))
     }
 
     /// The map of the next epoch. This copies the map; a [`MapFollower`](crate::MapFollower) avoids the copy.
@@ -81,11 +85,14 @@ impl PublishedMap {
             check(&map)?;
             (checksums, updated_weights(Vec::new(), &map, map.osds.iter()))
         };
-        let hierarchy =
-            if Arc::ptr_eq(&map.crush, &self.map.crush) { Arc::clone(&self.hierarchy) } else { compile(&map.crush)? };
+        let (hierarchy, rooms) = if Arc::ptr_eq(&map.crush, &self.map.crush) {
+            (Arc::clone(&self.hierarchy), Arc::clone(&self.rooms))
+        } else {
+            (compile(&map.crush)?, Arc::default())
+        };
         let is_archive_unchanged = map.extensions == self.map.extensions;
         let archives = if is_archive_unchanged { Arc::clone(&self.archives) } else { Arc::new(map.decode_archives()?) };
-        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares: OnceLock::new() }))
+        Ok(Arc::new(Self { map, checksums, hierarchy, weights, archives, placed_shares: OnceLock::new(), rooms }))
     }
 
     /// Verifies the next map by the entries that the increment changed. `None`: the whole map must be verified.

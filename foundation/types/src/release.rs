@@ -169,6 +169,7 @@ impl Release {
     /// - The tokens of bucket replication.
     /// - Quotas on delete markers and uploads.
     /// - Reads from the nearest replica.
+    /// - Large writes that cross between two rooms once.
     /// - Version 2 of multi-step rules.
     /// - Goals above the host.
     /// - The pool flags `nopgchange` and `nosizechange`.

@@ -151,6 +151,7 @@ bugs! {
     StaleReplicaRead: "client/ops/src/direct.rs", "A read accepts any version that the nearest replica has.";
     RepeatedInTransit: "client/ops/src/table/slow_links.rs", "A client repeats a request that is still on a slow link.";
     WriteResentInTransit: "osd/pg/src/patience.rs", "A primary resends a write that is still on a slow link.";
+    RelayAcknowledgesForRoom: "osd/pg/src/write/relay.rs", "A relay's commit counts for the other replicas of its room.";
 }
 
 #[cfg(not(feature = "simulation"))]

@@ -24,10 +24,22 @@ pub struct PgMessage {
     pub interval: Epoch,
     /// What is said.
     pub body: PgBody,
-    /// The sender's shard; [`ShardId::WHOLE`] in replicated pools.
+    /// The sender's shard; [`ShardId::WHOLE`] or [`Self::RELAY`] in replicated pools.
     pub from_shard: ShardId,
     /// The receiver's shard; [`ShardId::WHOLE`] in replicated pools.
     pub to_shard: ShardId,
+}
+
+impl PgMessage {
+    /// As `from_shard`, marks a message of a replicated PG as part of a relay between rooms (decision 0824). It needs
+    /// `require_osd_release` 7.
+    ///
+    /// ```text
+    /// primary → relay      Replicate      commit this write, and forward it to the other replicas of your room
+    /// relay → neighbour    Replicate      commit this write of the primary
+    /// replica → primary    ReplicateGap   my link to a neighbour has failed, so send writes directly
+    /// ```
+    pub const RELAY: ShardId = ShardId(-2);
 }
 
 /// A part of a log: entries newer than `tail`, in order.

@@ -66,6 +66,10 @@ pub struct PgConfig {
     pub scan_page_objects: usize,
     /// The fewest bytes for which the primary refers a client to the shards. Not zero.
     pub direct_read_bytes_min: u64,
+    /// The fewest bytes of data for which a write reaches a far room through a relay.
+    pub relay_bytes_min: u64,
+    /// For how long the primary sends all writes directly after a relay has failed.
+    pub relay_pause: Duration,
     /// The buffers for the shards of a write, and for a read that joins shards.
     pub shard_memory: ShardMemory,
     /// When and how members read their copies again.
@@ -186,6 +190,8 @@ impl PgConfig {
             recovery_chunk_bytes: PART_BYTES,
             scan_page_objects: limits::SCAN_PAGE_OBJECTS,
             direct_read_bytes_min: wire::DIRECT_READ_BYTES_MIN,
+            relay_bytes_min: map::ROOM_DETOUR_BYTES_MIN,
+            relay_pause: Duration::from_secs(60),
             shard_memory: ShardMemory::HEAP,
             scrub: ScrubConfig::default(),
         }

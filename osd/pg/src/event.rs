@@ -47,6 +47,8 @@ pub enum Event {
     },
     /// The connection to an OSD broke: what was sent may be lost and must be sent again.
     PeerReset(OsdId),
+    /// The heartbeats of an OSD are overdue. Repeated for as long as that lasts, if [`crate::Pg::relays_with`] holds.
+    PeerSilent(OsdId),
     /// A client's connection is gone: its answers have nowhere to go.
     SessionClosed(SessionId),
     /// The commit of this ticket is durable. Commits become durable in the order asked for.

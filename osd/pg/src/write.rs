@@ -21,6 +21,7 @@ mod pings;
 mod plan;
 mod read;
 mod referral;
+mod relay;
 mod remove;
 mod replicate;
 mod space;
@@ -35,7 +36,11 @@ use std::{
 use types::{LogVersion, ObjectId, RequestId, Result, StoreRead, Time};
 use wire::{ClientOp, IoCounters, OpFailure, Replicate, SubOpResult};
 
-use self::{referral::Referral, space::QuotaCeiling};
+use self::{
+    referral::Referral,
+    relay::{Hop, Relay},
+    space::QuotaCeiling,
+};
 use crate::{
     CopiedObject, PeerId, SessionId,
     backend::Backend,
@@ -58,6 +63,7 @@ pub use load::{Loaded, reads_of};
 pub use object::{Existing, ObjectState};
 pub use operations::{DONE, OperationView, Stamps};
 pub use plan::{Numbers, plan, version_mismatch};
+pub(crate) use relay::neighbours;
 
 /// The attribute that holds an object's [`wire::ObjectInfo`]. Users cannot name it: their names may not begin with a zero
 /// byte.
@@ -142,6 +148,8 @@ pub struct InFlight {
     shards: Vec<Arc<Replicate>>,
     /// Backfill targets that got the log entry only; a repeat must not bring more than the first time did.
     log_only: Vec<PeerId>,
+    /// The replicas that got it through a relay at first.
+    hops: Vec<Hop>,
     /// The answer.
     outcome: Result<Vec<SubOpResult>, OpFailure>,
     /// The object's version as users see it.
@@ -214,6 +222,7 @@ pub struct Writes {
     quota_ceiling: Option<QuotaCeiling>,
     /// Client I/O since the PG was opened.
     counters: IoCounters,
+    relay: Relay,
 }
 
 impl Writes {

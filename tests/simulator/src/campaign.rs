@@ -135,8 +135,17 @@ fn write(path: &Path, progress: &Progress, revision: &str) -> std::io::Result<()
 
 impl Progress {
     fn render(&self, revision: &str) -> String {
-        let Report { digest, virtual_time, events, operations, direct_reads, direct_read_fallbacks, faults, crossings } =
-            &self.report;
+        let Report {
+            digest,
+            virtual_time,
+            events,
+            operations,
+            direct_reads,
+            direct_read_fallbacks,
+            relays,
+            faults,
+            crossings,
+        } = &self.report;
         let mut text = format!("revision {revision}\n");
         let mut line = |words: std::fmt::Arguments<'_>| {
             text.write_fmt(words).expect("a string takes everything");
@@ -145,6 +154,7 @@ impl Progress {
         line(format_args!("spent {}", self.spent.as_millis()));
         line(format_args!("sum {digest} {} {events} {operations}", virtual_time.as_millis()));
         line(format_args!("direct {direct_reads} {direct_read_fallbacks}"));
+        line(format_args!("relays {} {}", relays.writes, relays.broken_links));
         for (fault, count) in faults {
             line(format_args!("fault {fault:?} {count}"));
         }
@@ -182,6 +192,9 @@ impl Progress {
                 }
                 ("direct", [reads, fallbacks]) => {
                     (progress.report.direct_reads, progress.report.direct_read_fallbacks) = (*reads, *fallbacks);
+                }
+                ("relays", [writes, broken_links]) => {
+                    (progress.report.relays.writes, progress.report.relays.broken_links) = (*writes, *broken_links);
                 }
                 ("crossing", [count]) => {
                     let named = Crossing::ALL.into_iter().find(|crossing| rest.starts_with(&format!("{crossing:?} ")));
@@ -222,6 +235,7 @@ mod tests {
         progress.passed.extend([1, 2, 3, 7]);
         progress.failed.insert(5, "not converged: 1.0 is peering".to_owned());
         progress.report.events = 12;
+        progress.report.relays.writes = 5;
         progress.report.faults.insert(crate::profile::Fault::KillOsd, 4);
         progress.report.crossings.insert(Crossing::MapsSkipped, 2);
         let text = progress.render("abc");

@@ -10,7 +10,10 @@ use std::{
 use types::{Epoch, LogVersion, OsdId, PgId, RequestId, ShardId, Time};
 use wire::{Message, PgBody};
 
-use crate::world::{Node, World};
+use crate::{
+    Scenario,
+    world::{Node, World},
+};
 
 /// A real receiver notices a slow link after this long.
 const NOTICED_AFTER: Duration = Duration::from_millis(250);
@@ -30,12 +33,22 @@ pub(crate) struct FullLinks {
     backlogs: BTreeMap<(Node, Node), (Time, Time)>,
     sent: BTreeSet<(Node, Node, Epoch, Transfer)>,
     repetition: Option<String>,
+    /// The room of each OSD, if the world has rooms. The links within a room are never full.
+    rooms: BTreeMap<Node, u32>,
 }
 
 impl FullLinks {
+    pub fn new(scenario: &Scenario) -> Self {
+        let osds = scenario.osds.iter().filter(|_| scenario.profile.has_rooms);
+        Self { rooms: osds.map(|(osd, place)| (Node::Osd(*osd), place.room())).collect(), ..Self::default() }
+    }
+
     /// Queues a message, and returns the time from which it travels like any other.
     pub fn queue(&mut self, now: Time, from: Node, to: Node, message: &Message) -> Time {
         let Some((rate, delay, until)) = self.limit.filter(|(.., until)| now < *until) else { return now };
+        if self.rooms.get(&from).is_some_and(|room| self.rooms.get(&to) == Some(room)) {
+            return now;
+        }
         let bytes = wire::encode_message(message).payload_bytes() as u64;
         let (began, ends) = self.backlogs.entry((from, to)).or_insert((now, now));
         if *ends < now {

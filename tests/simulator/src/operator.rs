@@ -85,6 +85,11 @@ impl Operator {
                 hosts.iter().map(|(host, rack)| format!("osd crush move host{host} rack=rack{rack} root=default"));
             lines.extend(moves);
         }
+        if scenario.profile.has_rooms {
+            lines.extend((0..2).map(|room| format!("osd crush add-bucket room{room} room root=default")));
+            let hosts: BTreeSet<(u32, u32)> = scenario.osds.values().map(|place| (place.host, place.room())).collect();
+            lines.extend(hosts.iter().map(|(host, room)| format!("osd crush move host{host} room=room{room}")));
+        }
         lines.push(create_rule(scenario, "apart", scenario.domain));
         let (pg_num, size) = (scenario.pg_num, scenario.size);
         lines.extend(scenario.erasure.map(|ErasureLayout { data_shards, parity_shards, stripe_unit }| {

@@ -372,6 +372,11 @@ impl Osds {
         self.ids().into_iter().find(|osd| self.groups(*osd).any(|group| !group.info().is_whole()))
     }
 
+    /// How many OSD processes have died so far.
+    pub fn deaths(&self) -> u64 {
+        self.nodes.values().map(|node| node.life / 2).sum()
+    }
+
     /// Whether this life of the process is still the present one.
     pub fn is_life(&self, osd: OsdId, life: u64) -> bool {
         self.nodes[&osd].life == life
@@ -428,6 +433,8 @@ impl Osds {
             scan_page_objects: scenario.scan_page_objects,
             recovery_chunk_bytes: scenario.recovery_chunk_bytes,
             direct_read_bytes_min: scenario.direct_read_bytes_min.unwrap_or(1),
+            relay_bytes_min: scenario.relay_bytes_min,
+            relay_pause: scenario.relay_pause,
             lease_kept_for: scenario.lease_kept_for,
             scrub: scrub_of(scenario.profile),
             ..PgConfig::new(osd)
@@ -589,6 +596,7 @@ impl Osds {
                 {
                     stage.count(crossing);
                 }
+                stage.relays.count(&message);
                 let old = self.group_of_old(osd, &message);
                 let is_push =
                     matches!(&message, Message::Pg(pg) if matches!(pg.body, PgBody::Push(_) | PgBody::PushChanges(_)));

@@ -189,6 +189,7 @@ impl Bug {
                 | SituationBug::WriteResentInTransit,
             ) => "full-links",
             Self::Situation(SituationBug::StaleReplicaRead) => "near-reads",
+            Self::Situation(SituationBug::RelayAcknowledgesForRoom) => "relays",
             Self::Situation(SituationBug::BlocklistIgnored) => "fencing",
             Self::Situation(SituationBug::WrongClockFollowed) => "clock-steps",
             Self::Situation(SituationBug::StaleShardRead | SituationBug::ChangedShardRead) => "direct-reads",

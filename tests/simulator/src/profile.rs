@@ -61,7 +61,8 @@ pub enum Fault {
     RollBackDisk,
     /// Blocks of objects that are never overwritten rot, also during failures and recovery.
     RotArchives,
-    /// All links of the data plane have a low rate and a delay for a minute. No payload may be sent twice.
+    /// All links of the data plane have a low rate and a delay for a minute, except between the OSDs of one room. No
+    /// payload may be sent twice.
     FullLinks,
 }
 
@@ -163,6 +164,8 @@ pub struct Profile {
     pub direct_reads: DirectReads,
     /// Whether OSDs compute the placement of each map in a job, as in a large cluster.
     pub has_placement_jobs: bool,
+    /// Whether the even and the odd hosts are two CRUSH rooms. The pool is then replicated, and its writes use relays.
+    pub has_rooms: bool,
 }
 
 /// See [`Profile::fault_lasts`].
@@ -182,6 +185,7 @@ const fn profile(name: &'static str, links: Links, faults: &'static [(Fault, u64
         is_thin: false,
         direct_reads: DirectReads::Usual,
         has_placement_jobs: false,
+        has_rooms: false,
     }
 }
 
@@ -337,6 +341,18 @@ const NEAR_READS: Profile = Profile {
     ..DIRECT_READS
 };
 
+/// Relayed and direct writes meet every common fault, reordered messages, and a full link between the rooms.
+const RELAYS: [Profile; 3] = [
+    Profile { name: "relays", has_rooms: true, ..PROFILES[9] },
+    Profile { name: "hasty-relays", has_rooms: true, ..HASTY },
+    Profile {
+        has_rooms: true,
+        is_thin: true,
+        faults_for_s: (65, 70),
+        ..profile("slow-relays", Links::Healthy, &[(Fault::FullLinks, 1)], 1_000)
+    },
+];
+
 /// The profiles of `ageing.rs`, `situations.rs`, `fencing.rs`, `device.rs` and `gray.rs`.
 const SITUATIONS: [Profile; 11] = [
     profile("outages", Links::Flaky, &[(Fault::Outage, 4), (Fault::KillOsd, 2), (Fault::Resize, 1)], 6_000),
@@ -439,6 +455,7 @@ impl Profile {
         PROFILES
             .iter()
             .chain([&ROTTING, &SEPARATED, &HASTY, &ABSENCES, &THIN, &DIRECT_READS, &NEAR_READS])
+            .chain(&RELAYS)
             .chain(&SITUATIONS)
     }
 

@@ -17,6 +17,7 @@ use crate::{
     limits::Crossing,
     profile::{Fault, Profile},
     recorder::Recorder,
+    relays::RelayCounts,
     scenario::Scenario,
     world::World,
 };
@@ -39,6 +40,8 @@ pub struct Report {
     pub direct_reads: u64,
     /// Direct reads that were repeated through the primary.
     pub direct_read_fallbacks: u64,
+    /// The messages of relays between rooms.
+    pub relays: RelayCounts,
     /// Faults that were made, by kind.
     pub faults: BTreeMap<Fault, u64>,
     /// How often each limit was crossed.
@@ -54,6 +57,8 @@ impl Report {
         self.operations += other.operations;
         self.direct_reads += other.direct_reads;
         self.direct_read_fallbacks += other.direct_read_fallbacks;
+        self.relays.writes += other.relays.writes;
+        self.relays.broken_links += other.relays.broken_links;
         for (crossing, count) in &other.crossings {
             *self.crossings.entry(*crossing).or_default() += count;
         }

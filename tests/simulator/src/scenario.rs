@@ -35,6 +35,13 @@ pub struct Place {
     pub rack: u32,
 }
 
+impl Place {
+    /// Its room's number, in a world with two rooms.
+    pub fn room(&self) -> u32 {
+        self.host % 2
+    }
+}
+
 /// What snapshots the clients' pool has; a pool has one kind for good.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Snapshots {
@@ -65,6 +72,10 @@ pub struct Scenario {
     pub erasure: Option<ErasureLayout>,
     /// The smallest read that clients offer as a direct read; `None` if they offer none.
     pub direct_read_bytes_min: Option<u64>,
+    /// The smallest write that uses a relay.
+    pub relay_bytes_min: u64,
+    /// For how long a primary uses no relay after one has failed.
+    pub relay_pause: Duration,
     /// Clients.
     pub clients: u32,
     /// Operations of each client.
@@ -149,6 +160,8 @@ impl Scenario {
             size: few(size),
             erasure: None,
             direct_read_bytes_min: None,
+            relay_bytes_min: map::ROOM_DETOUR_BYTES_MIN,
+            relay_pause: osd_pg::PgConfig::new(OsdId(0)).relay_pause,
             clients,
             operations: few(if profile.is_overload() { 160 } else { 30 } + random.below(60)),
             in_flight: usize::try_from(pick(&mut random, &[2, 2, 3, 6])).expect("a small number"),
@@ -173,7 +186,9 @@ impl Scenario {
         if profile.is_thin {
             scenario.recovery_chunk_bytes = pick(&mut random, &[10_000, 16_384, 1 << 20]);
         }
-        if is_erasure_seed(seed) && profile.direct_reads != DirectReads::Near
+        if profile.has_rooms {
+            scenario.use_rooms(&mut random);
+        } else if is_erasure_seed(seed) && profile.direct_reads != DirectReads::Near
             || profile.direct_reads == DirectReads::Many
         {
             scenario.use_erasure_code(&mut random);
@@ -217,6 +232,21 @@ impl Scenario {
             // With a backfill target, the restored OSD would activate before the others return.
             self.down_out_ms = 600_000;
         }
+    }
+
+    /// Replaces the racks by two rooms, and makes the limits of relays so small that direct and relayed writes mix.
+    fn use_rooms(&mut self, random: &mut SeededRandom) {
+        self.has_racks = false;
+        if self.domain == "rack" {
+            self.domain = "host";
+        }
+        // Most PGs then have several replicas in the far room.
+        let hosts = self.osds.values().map(|place| place.host + 1).max();
+        let domains = if self.domain == "host" { hosts } else { self.osds.keys().map(|osd| osd.0 + 1).max() };
+        self.size = (self.size + 2).min(5).min(domains.expect("a world has OSDs"));
+        self.operations = self.operations.max(150);
+        self.relay_bytes_min = 1 + random.below(12) * u64::from(self.scale());
+        self.relay_pause = Duration::from_millis(100 << random.below(6));
     }
 
     /// Replaces the pool by an erasure-coded one, and the topology by one that can place its shards.

@@ -14,8 +14,8 @@ use types::{
     SnapshotId, Time,
 };
 use wire::{
-    ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgBody, PgInfo, PgStateFlags, SnapshotContext, StepSet,
-    SubOp, SubOpResult,
+    ClientOp, Message, OpFailure, OpFlags, OpSuccess, OpTarget, PgBody, PgInfo, PgMessage, PgStateFlags,
+    SnapshotContext, StepSet, SubOp, SubOpResult,
 };
 
 use crate::{
@@ -33,12 +33,21 @@ const FOREVER: Duration = Duration::from_secs(1_000_000);
 
 type MessageFilter = Box<dyn Fn(OsdId, &PgBody) -> bool>;
 
+/// A message of the PG, with its sender and its receiver.
+pub type Sent = (OsdId, OsdId, Box<PgMessage>);
+
 /// A cluster with one spare OSD per replica, or one in all for an erasure-coded pool. The pool is named `p`.
 pub struct Script {
     world: World,
     replies: BTreeMap<u64, Result<OpSuccess, OpFailure>>,
     must_drop: MessageFilter,
     dropped_messages: usize,
+    /// The sender and the receiver of a link whose writes go to [`Self::withheld`] instead of arriving.
+    pub withholds: Option<(OsdId, OsdId)>,
+    /// The writes that were withheld, in order.
+    pub withheld: Vec<Sent>,
+    /// In a cluster with rooms: all writes that OSDs have sent to each other, except those that were dropped.
+    pub writes: Vec<Sent>,
     /// The number of the last request. A test lowers it to send a duplicate.
     pub sequence: u64,
     /// The oldest request that the client says it still waits for.
@@ -69,6 +78,15 @@ impl Script {
         let osds = (0..2 * osds_each).map(|osd| (OsdId(osd), Place { host: osd % 2, rack: 0 })).collect();
         let mut script = Self::of(Scenario { mons: 3, osds, ..Self::new(2, 2, None).world.scenario });
         script.command("osd pool set p min_size 1");
+        script.wait_until_healed();
+        script
+    }
+
+    /// A clean pool with two replicas in each of two rooms, which have the even and the odd OSDs.
+    pub fn two_rooms() -> Self {
+        let scenario = Self::new(4, 4, None).world.scenario;
+        let mut script = Self::of(Scenario { profile: Profile { has_rooms: true, ..scenario.profile }, ..scenario });
+        script.command("osd pool set p min_size 2");
         script.wait_until_healed();
         script
     }
@@ -110,6 +128,11 @@ impl Script {
         Self::of(Scenario { requests_remembered_max, ..self.world.scenario })
     }
 
+    /// A new cluster of the same shape, whose primaries refer reads from this size on.
+    pub fn referring_from(self, bytes_min: u64) -> Self {
+        Self::of(Scenario { direct_read_bytes_min: Some(bytes_min), ..self.world.scenario })
+    }
+
     /// Drops the reply to a request, so that [`Self::reply`] waits for the reply to its retry.
     pub fn forget_reply(&mut self, request: u64) {
         self.replies.remove(&request);
@@ -121,6 +144,9 @@ impl Script {
             replies: BTreeMap::new(),
             must_drop: Box::new(|_, _| false),
             dropped_messages: 0,
+            withholds: None,
+            withheld: Vec::new(),
+            writes: Vec::new(),
             sequence: 0,
             lowest_open: 1,
             session: 0,
@@ -144,6 +170,7 @@ impl Script {
             }
             match happening {
                 Happening::Packet(packet) if self.is_dropped(&packet) => self.dropped_messages += 1,
+                Happening::Packet(packet) if self.record_write(&packet) => {}
                 Happening::Packet(packet) if matches!(packet.to, Node::Client(_)) => {
                     if let Some(Arrival { content: Content::Message(letter), .. }) =
                         self.world.stage.network.arrive(packet)
@@ -165,6 +192,33 @@ impl Script {
             }
             _ => false,
         }
+    }
+
+    /// Records a write between two OSDs. Returns whether it is withheld.
+    fn record_write(&mut self, packet: &Packet<Node, Letter>) -> bool {
+        let (Node::Osd(from), Node::Osd(to), Content::Message(Letter::Data { message: Message::Pg(message), .. })) =
+            (packet.from, packet.to, &packet.content)
+        else {
+            return false;
+        };
+        if !self.world.scenario.profile.has_rooms || !matches!(message.body, PgBody::Replicate(_)) {
+            return false;
+        }
+        self.writes.push((from, to, message.clone()));
+        let is_withheld = self.withholds == Some((from, to));
+        self.withheld.extend(is_withheld.then(|| (from, to, message.clone())));
+        is_withheld
+    }
+
+    /// Hands a message to its receiver now.
+    pub fn deliver(&mut self, (from, to, message): Sent) {
+        let letter = Letter::Data { nonce: None, message: Message::Pg(message) };
+        self.world.osds.receive(&mut self.world.stage, to, Node::Osd(from), letter);
+    }
+
+    /// Tells an OSD that its session with another has broken.
+    pub fn reset_session(&mut self, osd: OsdId, other: OsdId) {
+        self.world.osds.reset(&mut self.world.stage, osd, Node::Osd(other));
     }
 
     /// From now on, loses the PG's messages for which `filter` holds. The filter gets the receiver and the message.

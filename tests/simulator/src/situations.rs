@@ -41,7 +41,7 @@ impl World {
         self.situations.separated_at = Some(self.stage.now());
         self.stage.note("even and odd hosts are separated");
         for (from, one) in &self.scenario.osds {
-            for (to, _) in self.scenario.osds.iter().filter(|(_, other)| other.host % 2 != one.host % 2) {
+            for (to, _) in self.scenario.osds.iter().filter(|(_, other)| other.room() != one.room()) {
                 let packets = self.stage.network.cut(self.stage.now(), &Node::Osd(*from), &Node::Osd(*to));
                 self.stage.put_on_the_way(packets);
             }

@@ -22,6 +22,7 @@ use crate::{
     operator::Operator,
     osds::Osds,
     recorder::Recorder,
+    relays::RelayCounts,
     run::Report,
     situations::Situations,
 };
@@ -175,6 +176,7 @@ pub(crate) struct Stage {
     pub is_trapped: bool,
     pub mtu: SmallMtu,
     pub full_links: FullLinks,
+    pub relays: RelayCounts,
     pub crossings: BTreeMap<Crossing, u64>,
     clocks: BTreeMap<Node, HostClock>,
     mons: usize,
@@ -291,7 +293,8 @@ impl World {
             recorder,
             is_trapped: false,
             mtu: SmallMtu::default(),
-            full_links: FullLinks::default(),
+            full_links: FullLinks::new(&scenario),
+            relays: RelayCounts::default(),
             crossings: BTreeMap::new(),
             clocks,
             mons,
@@ -335,7 +338,9 @@ impl World {
             }
             let seconds = u32::try_from(self.stage.now().as_nanoseconds() / 1_000_000_000).unwrap_or(u32::MAX);
             let epoch = if self.events.is_multiple_of(256) { self.monitors.newest_epoch().0 } else { 0 };
-            if epoch > EPOCHS_AT_ONCE_MAX + seconds.saturating_mul(EPOCHS_PER_SECOND_MAX) {
+            let excess = epoch.saturating_sub(EPOCHS_AT_ONCE_MAX + seconds.saturating_mul(EPOCHS_PER_SECOND_MAX));
+            // After a power failure, each OSD may boot in an epoch of its own.
+            if excess > 0 && u64::from(excess) > self.osds.deaths() {
                 return Err(format!("the map does not settle: epoch {epoch} after {seconds} s"));
             }
             if self.events > EVENTS_MAX {
@@ -374,6 +379,7 @@ impl World {
             operations: self.clients.answered(),
             direct_reads: self.clients.direct_read_counts().map(|counts| counts.completed).sum(),
             direct_read_fallbacks: self.clients.direct_read_counts().map(|counts| counts.fallbacks).sum(),
+            relays: self.stage.relays,
             faults: self.faults.made().clone(),
             crossings: self.stage.crossings.clone(),
         }

@@ -47,6 +47,21 @@ fn reads_from_the_nearest_replica_are_linearizable() {
 }
 
 #[test]
+fn writes_through_relays_between_rooms_lose_nothing() {
+    for name in ["relays", "hasty-relays", "slow-relays"] {
+        let profile = Profile::named(name).expect("there is such a profile");
+        let sum = std::sync::Mutex::new(Report::default());
+        for_each_seed_in_parallel(0..count(4, 300), |seed| {
+            let report = run(seed, profile).unwrap_or_else(|failure| panic!("{failure}"));
+            sum.lock().unwrap().add(&report);
+        });
+        let relays = sum.into_inner().unwrap().relays;
+        // The faults of the other profiles are too short to break a link often.
+        assert!(relays.writes > 0 && (relays.broken_links > 0 || name != "relays"), "{name}: {relays:?}");
+    }
+}
+
+#[test]
 fn a_planted_stale_direct_read_is_found() {
     let sound = Profile::named("quiet").expect("there is such a profile");
     let planted = Profile { direct_reads: DirectReads::Stale, ..*sound };

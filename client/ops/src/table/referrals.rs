@@ -50,8 +50,9 @@ impl Table {
             let mut earlier = self.operations.lane(key.0).take_while(|(other, _)| *other < sequence);
             earlier.any(|(_, other)| other.is_write)
         };
-        let map = self.placements.map().filter(|_| self.direct.suits(&operation.submission));
-        if map.and_then(|map| self.direct.sources(now, map, interval)).is_none() || follows_write() {
+        let suits =
+            self.placements.map().is_some_and(|map| self.direct.suits(now, map, interval, &operation.submission));
+        if !suits || follows_write() {
             return OpFlags::default();
         }
         self.direct.offer(key);

@@ -435,5 +435,11 @@ pub fn messages() -> Vec<(String, Message)> {
         let message = PgMessage { pg: pg(), epoch: Epoch(17), interval: Epoch(15), body, from_shard, to_shard };
         (format!("shard {name}"), Message::Pg(Box::new(message)))
     }));
+    let relayed = pg_bodies().into_iter().filter(|(name, _)| ["replicate a range", "replicate_gap"].contains(name));
+    all.extend(relayed.map(|(name, body)| {
+        let (from_shard, to_shard) = (PgMessage::RELAY, ShardId::WHOLE);
+        let message = PgMessage { pg: pg(), epoch: Epoch(17), interval: Epoch(15), body, from_shard, to_shard };
+        (format!("relay {name}"), Message::Pg(Box::new(message)))
+    }));
     all
 }

@@ -19,6 +19,7 @@ use crate::{
     ranges::RangeServer,
     recovery::Arrival,
     scrub::Digests,
+    write::neighbours,
 };
 
 impl Pg {
@@ -28,6 +29,7 @@ impl Pg {
             Event::ClientOp { session, op } => self.handle_client_op(session, op),
             Event::Peer { from, message } => self.handle_peer(from, *message),
             Event::PeerReset(osd) => self.handle_peer_reset(osd),
+            Event::PeerSilent(osd) => self.write_handler().report_broken_link(osd),
             Event::SessionClosed(session) => self.write_handler().handle_session_closed(session),
             Event::Committed(ticket) => self.handle_committed(ticket),
             Event::ReadDone { ticket, results } => {
@@ -183,7 +185,9 @@ impl Pg {
         if !is_current || !self.view.map.is_up(from.osd) || !self.view.is_booted() {
             return;
         }
-        if self.view.is_primary() {
+        if from.shard == PgMessage::RELAY {
+            self.write_handler().handle_relay_message(from.osd.into(), message.body);
+        } else if self.view.is_primary() {
             self.handle_from_member(from, message.body);
         } else if self.view.interval.primary == Some(from) {
             self.handle_from_primary(from, message.body);
@@ -202,7 +206,7 @@ impl Pg {
             PgBody::Space { fullness, has_reserve } => {
                 self.write_handler().handle_space(from, Fullness::reported(fullness, has_reserve))
             }
-            PgBody::ReplicateGap { have } => self.write_handler().resend_writes(from, have),
+            PgBody::ReplicateGap { have } => self.write_handler().handle_gap(from, have),
             PgBody::LeaseGrant { sent_nanoseconds, duration } => {
                 self.handle_grant(from, Time::from_nanoseconds(sent_nanoseconds), duration);
             }
@@ -488,7 +492,14 @@ impl Pg {
             && !self.peering.is_replica()
         {
             self.peering_handler().announce();
+        } else {
+            self.write_handler().report_broken_link(osd);
         }
+    }
+
+    /// Whether writes may be relayed between this replica and the one on another OSD.
+    pub fn relays_with(&self, osd: OsdId) -> bool {
+        neighbours(&self.view.map, &self.view.interval, self.view.me).any(|neighbour| neighbour.osd == osd)
     }
 
     /// Resends everything that a peer has not replied to, after its connection was reset.
@@ -502,6 +513,7 @@ impl Pg {
         if is_member {
             let have = self.peers.get(&osd).map(|peer| peer.committed).unwrap_or_default();
             self.write_handler().resend_writes(osd, have);
+            self.write_handler().bypass_relay(osd);
             if self.view.interval.is_acting(osd) {
                 self.request_lease(osd);
             }

@@ -3,11 +3,12 @@
 //! A referral is the result of the client's operation with a `Stat` in place of its `Read`. It runs as any read does, so
 //! it waits for the same writes, resolves the same snapshot, and leaves under the same lease.
 
+use map::ROOM_DETOUR_BYTES_MIN;
 use types::{Extent, ObjectId, Release};
 use wire::{ClientOp, OpFlags, OpSuccess, SubOp, SubOpResult, direct_read_of};
 
 use super::{ActiveRead, WriteHandler};
-use crate::erasure::is_stale_read_planted;
+use crate::{PeerId, erasure::is_stale_read_planted};
 
 /// A read that the primary is about to refer to the shards.
 #[derive(Debug)]
@@ -67,7 +68,11 @@ impl WriteHandler<'_> {
     pub(super) fn withdraw_referral(&mut self, arrival: u64, success: &OpSuccess) -> bool {
         let Some(read) = self.writes.reads.get_mut(&arrival) else { return false };
         let Some(bytes) = read.referral.as_ref().map(|referral| referral.bytes(success)) else { return false };
-        if bytes < self.view.config.direct_read_bytes_min {
+        let view = self.view;
+        let is_far = |peer: PeerId| view.map.far_room(view.me.osd, peer.osd).is_some();
+        let may_stay_in_room =
+            || bytes >= ROOM_DETOUR_BYTES_MIN && view.interval.shards.is_none() && view.others_acting().any(is_far);
+        if bytes < view.config.direct_read_bytes_min && !may_stay_in_room() {
             read.referral = None;
             self.load_results(arrival);
             return true;

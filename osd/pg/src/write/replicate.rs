@@ -46,7 +46,7 @@ fn entry_of_clone(clone: NewClone, write: &LogEntry) -> LogEntry {
 }
 
 impl InFlight {
-    fn send(&self, view: &View, osd: PeerId, out: &mut Outbox) {
+    pub(super) fn send(&self, view: &View, osd: PeerId, out: &mut Outbox) {
         let of_shard = osd.shard.position().and_then(|position| self.shards.get(position));
         let mut replicate = Arc::clone(of_shard.unwrap_or(&self.replicate));
         if self.log_only.contains(&osd) {
@@ -202,7 +202,8 @@ impl WriteHandler<'_> {
             undo: Vec::new(),
         };
         self.writes.counters.write_ops += 1;
-        self.writes.counters.write_bytes += transaction.data_bytes() as u64;
+        let data_bytes = transaction.data_bytes() as u64;
+        self.writes.counters.write_bytes += data_bytes;
         let of_shard = |ShardWrite { transaction, undo }| {
             Arc::new(Replicate { transaction, undo, entries: replicate.entries.clone(), ..replicate })
         };
@@ -227,12 +228,17 @@ impl WriteHandler<'_> {
             replicate: Arc::new(replicate),
             shards,
             log_only,
+            hops: if data_bytes >= self.view.config.relay_bytes_min { self.plan_hops() } else { Vec::new() },
             outcome,
             user_version,
             sent_at: self.out.now,
         };
-        for osd in self.view.members() {
-            write.send(self.view, osd, self.out);
+        if write.hops.is_empty() {
+            for osd in self.view.members() {
+                write.send(self.view, osd, self.out);
+            }
+        } else {
+            write.send_through_relays(self.view, self.out);
         }
         self.writes.in_flight.push_back(write);
         self.meta.commit(self.out, transaction, Pending::Logged(version), Vec::new());
@@ -274,8 +280,16 @@ impl WriteHandler<'_> {
         }
         if write.previous != self.meta.log().head() && !planted(Bug::GapTaken) {
             self.out.send(self.view, from, PgBody::ReplicateGap { have: self.meta.log().head() });
-            return;
+            return self.hold_early_write(write);
         }
+        self.commit_write(from, write);
+        while let Some(next) = self.writes.relay.take_next(self.meta.log().head()) {
+            self.commit_write(from, next);
+        }
+    }
+
+    /// Commits the write that follows this member's log, and then acknowledges it to the primary.
+    fn commit_write(&mut self, from: PeerId, write: Replicate) {
         self.take_entries(&write);
         let body = PgBody::Replicated { version: write.version };
         if planted(Bug::MemberAnswersBeforeCommit) {
@@ -301,6 +315,7 @@ impl WriteHandler<'_> {
             peer.committed = peer.committed.max(version.min(self.meta.log().head()));
             peer.info.last_update = peer.info.last_update.max(peer.committed);
         }
+        self.plant_commits_of_room(from, version);
         self.answer_committed();
     }
 
@@ -333,6 +348,14 @@ impl WriteHandler<'_> {
         self.release_reads();
     }
 
+    /// A member has received a write before its predecessor.
+    pub(crate) fn handle_gap(&mut self, from: PeerId, have: LogVersion) {
+        if !self.is_behind_relay(from, have) {
+            self.resend_writes(from, have);
+            self.bypass_relay(from);
+        }
+    }
+
     /// A member lacks what comes after this version.
     pub(crate) fn resend_writes(&mut self, to: PeerId, have: LogVersion) {
         if !self.peering.stage().is_serving() || !self.view.members().any(|osd| osd == to) {
@@ -351,12 +374,16 @@ impl WriteHandler<'_> {
     pub(crate) fn resend_oldest_write(&mut self, sent_by: Time) {
         let Some(oldest) = self.writes.in_flight.front().filter(|write| write.sent_at <= sent_by) else { return };
         let version = oldest.replicate.version;
+        let relayed: Vec<PeerId> = self.writes.relay.open_hops(oldest, self.peers).map(|hop| hop.to).collect();
         let lacks = |osd: &PeerId| self.peers.get(osd).is_some_and(|peer| peer.committed < version);
-        for osd in self.view.write_members().into_iter().filter(lacks) {
+        for osd in self.view.write_members().into_iter().filter(lacks).filter(|osd| !relayed.contains(osd)) {
             oldest.send(self.view, osd, self.out);
         }
         if let Some(oldest) = self.writes.in_flight.front_mut() {
             oldest.sent_at = self.out.now;
+        }
+        if !relayed.is_empty() {
+            self.stop_relaying();
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use map::PublishedMap;
-use osd_pg::{OpenOp, Pg, SessionId};
+use osd_pg::{Event as PgEvent, OpenOp, Pg, SessionId};
 use types::{BootNonce, OsdId, ShardedPgId, Time, simulation::SituationBug};
 use wire::{CommandId, ControlRequest, FailureEvidence, FaultReport, Message, OsdFailure, Ping, Pong, SubOp};
 
@@ -96,6 +96,10 @@ impl Osd {
         }
         for (osd, silence) in round.silent {
             self.report(osd, FailureEvidence::Silent(silence), actions);
+            let relaying: Vec<_> = self.pgs().filter(|pg| pg.relays_with(osd)).map(Pg::sharded_id).collect();
+            for pg in relaying {
+                self.deliver(now, pg, PgEvent::PeerSilent(osd), actions);
+            }
         }
     }
 

@@ -18,6 +18,7 @@ mod peering;
 mod recovery;
 mod recovery_space;
 mod regressions;
+mod relay;
 mod scrub_order;
 mod scrub_schedule;
 mod single;

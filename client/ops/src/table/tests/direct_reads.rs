@@ -233,3 +233,19 @@ fn a_replica_with_another_version_sends_the_read_back_to_the_primary() {
     stale.results.push(SubOpResult::Data(content().into()));
     assert_eq!(flags(bench.answer(*osd, op.request.sequence, 2, Ok(stale))), [(0, 1, OpFlags::FALLBACK)]);
 }
+
+#[test]
+fn a_medium_read_is_referred_only_if_that_keeps_its_data_in_the_room() {
+    let is_offered = |mut map: ClusterMap, primary_room: &str, length: u64| {
+        let location = [("root", "default"), ("room", primary_room), ("host", "moved")];
+        Arc::make_mut(&mut map.crush).create_or_move(0, 0, &location).unwrap();
+        let mut bench = Bench::with_map(map);
+        bench.table.set_direct_reads(Some(wire::DIRECT_READ_BYTES_MIN));
+        bench.table.set_own_address("10.0.2.2".parse().unwrap());
+        flags(bench.submit(read_of(1, Extent { offset: 0, length }))) == [(0, 1, OpFlags::MAY_REFER)]
+    };
+    assert!(is_offered(two_rooms(), "east", map::ROOM_DETOUR_BYTES_MIN));
+    assert!(!is_offered(two_rooms(), "east", map::ROOM_DETOUR_BYTES_MIN - 1));
+    assert!(!is_offered(two_rooms(), "west", wire::DIRECT_READ_BYTES_MIN - 1));
+    assert!(is_offered(two_rooms(), "west", wire::DIRECT_READ_BYTES_MIN));
+}
