@@ -4,7 +4,7 @@ Three hosts hold three replicas. The S3 client is on the gateway's host, which h
 have a host of their own. At a long delay, an operation's time divided by the delay counts its round trips in series.
 A busy machine can only raise that count, so the least of several attempts is compared with the limit.
 
-A second cluster has two rooms, and counts the bytes between them.
+A second cluster has two rooms, and counts the bytes between them, and the writes that wait when a relay fails.
 """
 
 import argparse
@@ -36,13 +36,14 @@ ROUND_TRIPS = {
     "images": {"read": 1, "write": 2, "first_write": 4, "read_hole": 1, "read_parent": 1, "first_write_of_clone": 4},
     "buckets": {
         **{"put_small": 2, "put_medium": 4, "overwrite_after_new_keys": 2, "overwrite": 2, "delete": 2},
-        **{"delete_listed": 2, "delete_unseen": 3, "overwrite_unseen": 3, "overwrite_unseen_among_new": 5},
+        **{"delete_listed": 2, "delete_unseen": 3, "overwrite_unseen": 3, "overwrite_unseen_among_new": 3},
         **{"get_small": 1, "get_medium": 2, "get_after_pause": 2, "head": 1, "list_keys": 1, "copy_medium": 7},
         **{"create_upload": 2, "first_part": 4, "next_part": 4, "complete_upload": 4},
     },
     "files": {
         **{"make_directory": 3, "create": 5, "rename": 3, "unlink": 3, "append": 5, "overwrite": 2},
-        "untar": 15 * ARCHIVED_FILES,
+        # The addend allows for the work that `tar` does only once.
+        "untar": 11 * ARCHIVED_FILES + 4,
     },
 }
 # The most bytes that all hosts send for each byte of an object.
@@ -51,11 +52,11 @@ IDLE_BYTES_PER_SECOND = 10_000
 # The most bytes between two rooms for each byte of an object, by the room of the primaries, client and operation.
 ROOM_BYTES = {
     "far": {
-        "buckets": {"get_large": 0.05, "put_large": 3.2},
-        "images": {"read_parent_large": 0.05, "read_parent_medium": 1.1},
+        "buckets": {"get_large": 0.05, "put_large": 2.1},
+        "images": {"read_parent_large": 0.05, "read_parent_medium": 0.05},
     },
     "near": {
-        "buckets": {"get_large": 0.05, "put_large": 2.1},
+        "buckets": {"get_large": 0.05, "put_large": 1.06},
         "images": {"read_parent_large": 0.05, "read_parent_medium": 0.05},
     },
 }
@@ -65,6 +66,16 @@ ROOM_LAWS = {
     for kind, limits in kinds.items()
     for name, limit in limits.items()
 }
+# The first write may wait until a fault is detected. The limit allows for one more on a busy machine.
+WAITING_WRITES, WAITING_SECONDS, WRITES_DURING_FAULT = 2, 3, 24
+RELAY_FAULTS = {
+    "rooms, relay cut off: writes that wait": TwoRooms.relay_cut_off,
+    "rooms, neighbours cut: writes that wait": TwoRooms.neighbours_cut,
+}
+
+
+def matches_rooms(only: str) -> bool:
+    return any(re.search(only, law) for law in [*ROOM_LAWS, *RELAY_FAULTS])
 
 
 def start_clients(cluster: ThreeHosts, libraries: Path) -> dict[str, Connection]:
@@ -104,6 +115,16 @@ def bytes_per_byte(client: Connection, name: str, count: Callable[[], int], numb
     before = count()
     client.call("run")
     return round((count() - before) / LARGE, 2)
+
+
+def waiting_writes(client: Connection, attempt: int) -> float:
+    """Writes large objects to several PGs, one after the other. Returns how many took long."""
+    seconds = []
+    for number in range(WRITES_DURING_FAULT):
+        client.call("prepare", "write_large", attempt + number)
+        seconds.append(client.call("run"))
+    print("The slowest writes took " + ", ".join(f"{each:.1f} s" for each in sorted(seconds)[-3:]), flush=True)
+    return sum(each > WAITING_SECONDS for each in seconds)
 
 
 def holds(name: str, limit: float, measure: Callable[[int], float], attempts_max: int) -> bool:
@@ -152,7 +173,7 @@ def check(cluster: ThreeHosts, libraries: Path, attempts: int, only: str) -> boo
 
                 apply_law(f"{kind}: {name}", limit, round_trips)
     expect(cluster.boots() == boots, "an OSD went down")
-    expect(results or any(re.search(only, law) for law in ROOM_LAWS), f"no operation matches `{only}`")
+    expect(results or matches_rooms(only), f"no operation matches `{only}`")
     return all(results)
 
 
@@ -170,6 +191,12 @@ def check_rooms(cluster: TwoRooms, libraries: Path, attempts: int, only: str) ->
             clients = clients or connect(cluster, libraries, kinds)
             measure = partial(bytes_per_byte, clients[kind], name, cluster.crossed_bytes)
             results.append(holds(law, limit, measure, attempts))
+    for law, fault in RELAY_FAULTS.items():
+        if re.search(only, law):
+            cluster.prefer("near")
+            clients = clients or connect(cluster, libraries, kinds)
+            with fault(cluster):
+                results.append(holds(law, WAITING_WRITES, partial(waiting_writes, clients["images"]), 1))
     return all(results)
 
 
@@ -190,7 +217,7 @@ def main() -> int:
     parser.add_argument("--rooms", action="store_true", help="Check only the bytes between two rooms")
     arguments = parser.parse_args()
     if not arguments.inside:
-        has_rooms = any(re.search(arguments.only, law) for law in ROOM_LAWS)
+        has_rooms = matches_rooms(arguments.only)
         if arguments.rooms and not has_rooms:
             parser.error(f"no operation between rooms matches `{arguments.only}`")
         runs = [[]] * (not arguments.rooms) + [["--rooms"]] * has_rooms

@@ -50,6 +50,9 @@ class Objects(Operations):
     def write(self, number: int) -> Action:
         return lambda: self._pool.write_full(f"object{number}", os.urandom(SMALL))
 
+    def write_large(self, number: int) -> Action:
+        return lambda: self._pool.write_full(f"large{number % ATTEMPTS_MAX}", os.urandom(LARGE))
+
     def read(self, number: int) -> Action:
         self.write(number)()
         return lambda: self._pool.read(f"object{number}", SMALL)
@@ -158,7 +161,7 @@ class Buckets(Operations):
         return self._put(SMALL, "/bucket/overwritten")
 
     def overwrite_unseen(self, number: int) -> Action:
-        """A series of overwrites makes the gateway read the key first."""
+        """The cost must not depend on whether the gateway's previous PUTs were overwrites."""
         for _ in range(4):
             self.overwrite(number)()
         return self._put(SMALL, self._stored_elsewhere())

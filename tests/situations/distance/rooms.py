@@ -1,7 +1,9 @@
 """Two rooms with two storage hosts each, and the bytes that cross the link between them."""
 
+import contextlib
 import json
 import subprocess
+from collections.abc import Iterator
 
 from ..checks import until
 from ..hosts import Host, system
@@ -43,6 +45,21 @@ class TwoRooms(ThreeHosts):
         is_placed = lambda pg: pg["acting_primary"] in osds and len(pg["acting"]) == 4
         until(f"all primaries are in the room {room}", lambda: all(map(is_placed, self.pgs())), 300)
         self.wait_until_clean()
+
+    @contextlib.contextmanager
+    def neighbours_cut(self) -> Iterator[None]:
+        """Separates the hosts of the far room from each other, while the monitors may mark neither down."""
+        self.run("osd set nodown")
+        with self.network.partition(self.rooms["far"][:1], self.rooms["far"][1:]):
+            yield
+        self.run("osd unset nodown")
+
+    @contextlib.contextmanager
+    def relay_cut_off(self) -> Iterator[None]:
+        """Separates a host of the far room, which is the relay of about half of the PGs, from all other hosts."""
+        with self.network.partition(self.osd_hosts[-1:], self.osd_hosts[:-1]):
+            yield
+        until("four OSDs are up", lambda: len(self.up_osds()) == 4)
 
     def crossed_bytes(self) -> int:
         """The bytes of all IP packets between the rooms so far, in both directions."""
