@@ -108,6 +108,16 @@ impl<On> OpBuilder<On> {
         self
     }
 
+    /// Lets the primary reply without a commit if the operation consists of class calls that change nothing.
+    ///
+    /// The outputs are then only hints: they may be outdated, or reflect writes that are never committed. If that reply
+    /// is lost, the operation runs again, and may take effect after later writes of this client.
+    #[doc(hidden)]
+    pub fn skip_log_if_unchanged(mut self) -> Self {
+        self.flags = self.flags.with(OpFlags::SKIP_LOG_IF_UNCHANGED);
+        self
+    }
+
     /// Fails with `CompareFailed` if the object was last written with a newer snapshot context than that of this write.
     /// OSDs before release 7 do not check that.
     #[doc(hidden)]

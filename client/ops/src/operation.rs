@@ -60,6 +60,8 @@ pub(crate) struct Operation {
     pub interval: Option<Arc<Interval>>,
     /// The epoch in which it was first sent under its present id.
     pub first_sent: Option<Epoch>,
+    /// Whether it is a write that was sent more than once under its present id.
+    pub is_retried: bool,
     /// How often it was sent in a row without an answer of any kind.
     pub silences: u32,
     /// How often it was refused in a row.

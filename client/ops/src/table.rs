@@ -194,6 +194,7 @@ impl Table {
             stage: Stage::Waiting { not_before: now, wants: Epoch::ZERO },
             interval: None,
             first_sent: None,
+            is_retried: false,
             silences: 0,
             refusals: 0,
             warnings: 0,
@@ -297,6 +298,8 @@ impl Table {
         }
         let refusal = match &reply.outcome {
             Err(failure) => refusal_of(failure.error.kind),
+            // That result is the first attempt's, and a retry may still take effect. Only a logged result ends the write.
+            Ok(success) if success.is_unlogged() && operation.is_retried => Some(Refusal::Later),
             Ok(_) => None,
         };
         let Some(refusal) = refusal else {
@@ -485,6 +488,7 @@ impl Table {
         let retried_since = operation.first_sent.filter(|_| operation.is_write);
         let retry_flags = retried_since.map_or_else(OpFlags::default, |first| OpFlags::for_retry(first, epoch));
         operation.first_sent.get_or_insert(epoch);
+        operation.is_retried = retried_since.is_some();
         let submission = &operation.submission;
         let op = ClientOp {
             request: RequestId {

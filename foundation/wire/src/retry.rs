@@ -2,10 +2,12 @@
 //!
 //! A PG keeps a bounded number of results. If it may have dropped that of a retry, it refuses the retry with
 //! [`OpFailure::forgotten`]. Daemons before release 7 ignore the flags of this module.
+//!
+//! A first attempt that changes nothing may get an [unlogged](OpSuccess::unlogged) result, which the PG does not keep.
 
-use types::{Epoch, Error, ErrorCode, ErrorKind};
+use types::{Epoch, Error, ErrorCode, ErrorKind, LogVersion};
 
-use crate::{ClientOp, OpFailure, OpFlags};
+use crate::{ClientOp, OpFailure, OpFlags, OpSuccess, SubOpResult};
 
 /// Bits 16 to 31 of the flags are 0 in a first attempt. In a retry they are one more than the number of epochs since
 /// the first attempt; all ones mean at least that many.
@@ -15,6 +17,9 @@ const AGE_MAX: u32 = 0xffff;
 impl OpFlags {
     /// If the PG has forgotten the result of this write, the client submits the write again. OSDs ignore this flag.
     pub const REPEAT_FORGOTTEN: Self = Self(1 << 14);
+    /// If the operation consists of class calls without effects, its first attempt needs no log entry (decision 0825).
+    /// In a read of a shard, this bit is part of the shard's position.
+    pub const SKIP_LOG_IF_UNCHANGED: Self = Self(1 << 8);
 
     /// The flags of a retry in the epoch `now`, whose first attempt was sent in the epoch `first`.
     pub fn for_retry(first: Epoch, now: Epoch) -> Self {
@@ -31,6 +36,18 @@ impl ClientOp {
             AGE_MAX => Some(Epoch::ZERO),
             age => Some(Epoch(self.epoch.0.saturating_sub(age - 1))),
         }
+    }
+}
+
+impl OpSuccess {
+    /// The result of a write that has changed nothing and has no log entry. A retry of that write would run again.
+    pub fn unlogged(results: Vec<SubOpResult>) -> Self {
+        Self { version: LogVersion::ZERO, user_version: u64::MAX, results }
+    }
+
+    /// Whether this is a result of [`Self::unlogged`].
+    pub fn is_unlogged(&self) -> bool {
+        (self.version, self.user_version) == (LogVersion::ZERO, u64::MAX)
     }
 }
 

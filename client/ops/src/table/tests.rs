@@ -14,6 +14,7 @@ use super::*;
 
 mod direct_reads;
 mod forgotten;
+mod unlogged;
 
 const POOL: PoolId = PoolId(1);
 const PG_NUM: u32 = 2;

@@ -1,13 +1,15 @@
 //! An operation arrives: is it for us, has it been done already, may its object be used?
 
 use types::{
-    Cursor, Error, ObjectId, Release, Result, SnapshotId, StoreRead, StoreReadResult, limits,
+    Cursor, Error, ErrorKind, ObjectId, Release, Result, SnapshotId, StoreRead, StoreReadResult, limits,
     simulation::{Bug, planted},
 };
 use wire::{ClientOp, OpFailure, OpSuccess, OpTarget, RequestOutcome, SubOp, SubOpResult};
 
 use super::{
-    ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp, WriteHandler, calls::writes, load::reads_of,
+    ActiveRead, CallOutcomes, ClassCalls, CopyStage, Loaded, OpenOp, WriteHandler,
+    calls::{may_skip_log, writes},
+    load::reads_of,
 };
 use crate::{
     Action, SessionId,
@@ -110,6 +112,14 @@ impl WriteHandler<'_> {
             return;
         }
         if self.is_repeat(&mut open, &object) {
+            return;
+        }
+        // A machine that has returned to a snapshot of its memory may have replied to this attempt already, and no log
+        // would show that. The client sends a retry if it still waits (decision 0825).
+        if open.op.epoch < self.view.interval.since && !open.has_run && may_skip_log(&open.op) {
+            let message = "the write was sent before the current interval of its placement group".to_owned();
+            let error = Error { kind: ErrorKind::RefreshMap, message };
+            self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
         }
         // A snapshot that was removed never comes back, so this need not be remembered either. What was done before it was
@@ -317,6 +327,11 @@ impl WriteHandler<'_> {
     fn run_write(&mut self, object: &ObjectId, loaded: Loaded) -> bool {
         let Some(queue) = self.writes.objects.get_mut(object) else { return false };
         let Some(front) = queue.waiting.front() else { return false };
+        if let Some(result) = loaded.calls.unlogged_result(&front.op) {
+            let Some(open) = self.pop_waiting(object) else { return false };
+            self.out.reply(self.view, open, Ok(result));
+            return true;
+        }
         let Some(loaded) = self.backend.prepare_write(object, &front.op, loaded, self.out) else {
             queue.loading = true;
             return false;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use osd_classes::{Access, Circumstances, Effect, ObjectView, Outcome, Registry, Source};
 use types::{Error, Extent, ObjectId, RequestId, Result, ShardId, StoreRead, StoreReadResult, limits};
-use wire::{ClientOp, SubOp};
+use wire::{ClientOp, OpFlags, OpSuccess, SubOp, SubOpResult};
 
 use super::ObjectState;
 
@@ -28,6 +28,18 @@ impl CallOutcomes {
     pub fn new() -> Self {
         Self::default()
     }
+
+    /// The result of a write that needs no log entry (decision 0825).
+    pub(super) fn unlogged_result(&self, op: &ClientOp) -> Option<OpSuccess> {
+        if !may_skip_log(op) || self.needs.is_some() {
+            return None;
+        }
+        let result_of = |step| match self.by_step.get(&step)? {
+            Ok(outcome) if outcome.effects.is_empty() => Some(SubOpResult::Data(outcome.output.clone())),
+            _ => None,
+        };
+        (0..op.ops.len()).map(result_of).collect::<Option<_>>().map(OpSuccess::unlogged)
+    }
 }
 
 /// Whether the step may change the object: for a call, whether the method may. A method that does not exist changes
@@ -42,6 +54,12 @@ pub fn may_change(step: &SubOp) -> bool {
 /// Whether the operation is a write.
 pub fn writes(op: &ClientOp) -> bool {
     op.ops.iter().any(may_change)
+}
+
+/// Whether the write gets no log entry if it changes nothing. A retry always gets one, because its client cannot tell
+/// whether further attempts are on their way.
+pub(super) fn may_skip_log(op: &ClientOp) -> bool {
+    op.flags.contains(OpFlags::SKIP_LOG_IF_UNCHANGED) && op.retried_since().is_none() && writes(op)
 }
 
 /// The calls of one operation.
