@@ -9,7 +9,7 @@ use client::{
 };
 use types::{Error, Result};
 
-use crate::{Index, Request, Transport};
+use crate::{Index, Request, Transport, guesses::GUESS_METHOD};
 
 impl Transport for Pool {
     async fn call(&self, request: Request) -> Result<Bytes> {
@@ -17,6 +17,9 @@ impl Transport for Pool {
         let mut operation = OpBuilder::new().full_try();
         if request.use_reserve {
             operation = operation.use_reserve();
+        }
+        if request.method == GUESS_METHOD {
+            operation = operation.skip_log_if_unchanged();
         }
         let operation = operation.call(CLASS, request.method, request.input);
         match self.object(&request.object).operate(operation).await?.results.pop() {

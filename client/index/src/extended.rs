@@ -148,12 +148,8 @@ impl<T: Transport> ExtendedIndex<T> {
                 Write::Attaching(request) => Access::Attach(request),
             };
             match self.locate(&lowest, access).await? {
-                Located::Reply(leaf, Reply::Applied(Advice::Split)) => {
-                    return Ok((Updated::Applied(leaf), Some(FullLeaf { leaf, key: highest })));
-                }
                 Located::Reply(leaf, Reply::Applied(advice)) => {
-                    self.follow(advice, leaf, &highest).await;
-                    return Ok((Updated::Applied(leaf), None));
+                    return Ok((Updated::Applied(leaf), self.follow_unless_full(advice, leaf, highest).await));
                 }
                 Located::Reply(leaf, Reply::Duplicate) => return Ok((Updated::Applied(leaf), None)),
                 Located::Reply(_, Reply::ConditionFailed(_)) => {
@@ -177,6 +173,15 @@ impl<T: Transport> ExtendedIndex<T> {
             }
         }
         Err(contended(&objects.name))
+    }
+
+    /// Makes the structural change that an update has caused, but returns a full leaf instead of splitting it.
+    pub(crate) async fn follow_unless_full(&self, advice: Advice, leaf: LeafId, key: Vec<u8>) -> Option<FullLeaf> {
+        if advice == Advice::Split {
+            return Some(FullLeaf { leaf, key });
+        }
+        self.follow(advice, leaf, &key).await;
+        None
     }
 
     /// `Applied` if an update with this lowest key has left the token. A leaf checks its seal and an update's expectations

@@ -25,7 +25,7 @@ pub struct Index<T> {
     pub(crate) objects: Objects<T>,
     settings: Settings,
     routes: RouteCache,
-    reads: ReadGroups,
+    pub(crate) reads: ReadGroups,
 }
 
 /// The result of a batch.
@@ -244,7 +244,7 @@ impl<T: Transport> Index<T> {
         Err(contended(&self.objects.name))
     }
 
-    async fn look_up(&self, key: &[u8]) -> Result<Route> {
+    pub(crate) async fn look_up(&self, key: &[u8]) -> Result<Route> {
         let request = RootRead::Lookup { instance: self.objects.instance, key: key.to_vec() };
         let Reply::Routes(routes) = self.objects.read_root(&request).await? else { return Err(unexpected_reply()) };
         let route = routes.first().cloned().ok_or_else(unexpected_reply)?;

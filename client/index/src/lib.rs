@@ -12,6 +12,7 @@
 
 mod cluster;
 mod extended;
+mod guesses;
 mod handle;
 mod objects;
 mod read_groups;
@@ -24,5 +25,6 @@ pub use client::classes::index::{
     KEY_BYTES_MAX, LeafId, Settings, Update, VALUE_BYTES_MAX, common_prefix,
 };
 pub use extended::{Attached, ExtendedIndex, FullLeaf, Updated};
+pub use guesses::Guessed;
 pub use handle::{Index, Outcome, Page};
 pub use objects::{NAME_BYTES_MAX, Request, Transport};

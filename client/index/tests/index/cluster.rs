@@ -1,6 +1,6 @@
 //! The index on OSDs, through the client library.
 
-use index::{Batch, Index, Outcome, Settings};
+use index::{Batch, Expectation, ExtendedIndex, Grouping, Index, Outcome, Settings, Update, Updated};
 
 #[test]
 fn two_clients_split_read_and_destroy_an_index_in_a_pool() {
@@ -29,6 +29,26 @@ fn two_clients_split_read_and_destroy_an_index_in_a_pool() {
 
         first.destroy().await?;
         assert_eq!(Index::open(pool, "names").await.err().map(|error| error.kind), Some(types::ErrorKind::NotFound));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_wrong_guess_is_not_committed() {
+    testing::run(async |pool| {
+        let settings = Settings { grouping: Grouping::Prefix(1), ..Settings::default() };
+        let index = ExtendedIndex::new(Index::create(pool.clone(), "names", settings).await?);
+        let expectations = vec![Expectation { from: b"k".into(), to: b"kz".into(), first: None }];
+        let update = Update { batch: Batch::default().put("k", "v"), expectations, ..Update::default() };
+        let Updated::Applied(leaf) = index.submit_guess(update.clone(), None).await?.updated else {
+            panic!("no entry")
+        };
+        let leaf = pool.object(index.leaf_object(leaf));
+        let before = leaf.stat().await?.user_version;
+        let correction = index.submit_guess(update.clone(), None).await?.correction;
+        assert_eq!((correction, leaf.stat().await?.user_version), (Some(Some((b"k".into(), b"v".into()))), before));
+        assert_eq!(index.update(update).await?, Updated::Conflict);
+        assert_ne!(leaf.stat().await?.user_version, before);
         Ok(())
     });
 }

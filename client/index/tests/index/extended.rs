@@ -4,7 +4,8 @@ use std::{cell::Cell, collections::BTreeMap, rc::Rc};
 
 use bytes::Bytes;
 use client::classes::index::{
-    AttachedRead, AttachedWrite, Attachment, ExtendedRead, ExtendedWrite, Extras, Header, State, decode, encode,
+    AttachedRead, AttachedWrite, Attachment, ExtendedRead, ExtendedWrite, Extras, GuessedWrite, Header, State, decode,
+    encode,
 };
 use index::{
     ATTACHMENT_BYTES_MAX, Batch, Expectation, ExtendedIndex, Filter, Grouping, Index, Request, Settings, Transport,
@@ -103,6 +104,41 @@ fn an_expectation_names_the_first_entry_of_a_range() {
     assert_eq!(outcome("k\0", None), Ok(false));
     assert_eq!(outcome("k\x003", None), Ok(true));
     assert!(outcome("j\0", None).is_err());
+}
+
+fn guess_absent(key: &str) -> Update {
+    let expectations = vec![Expectation { from: key.into(), to: format!("{key}z").into(), first: None }];
+    Update { expectations, ..put(key, LIVE) }
+}
+
+#[test]
+fn a_wrong_guess_returns_the_entry_if_that_fits_the_output_of_a_write() {
+    let index = create(&Direct::default());
+    for (bytes, is_returned) in [(1000, true), (1024, false)] {
+        applied(&index, Update { batch: Batch::default().put("k\0a", vec![7; bytes]), ..Update::default() });
+        let guessed = now(index.submit_guess(guess_absent("k\0"), None)).unwrap();
+        let correction = is_returned.then(|| Some((b"k\0a".to_vec(), vec![7; bytes])));
+        assert_eq!((guessed.updated, guessed.correction), (Updated::Conflict, correction));
+    }
+    assert_eq!(now(index.submit_guess(put("k\0", LIVE), None)).unwrap_err().kind, ErrorKind::Invalid);
+    let write = GuessedWrite::Update(Update::default(), Some((vec![1], Attachment(vec![2, 3].into()))));
+    assert_eq!(hex::encode(encode(&write)), "01 00 00000000 00 0000 00 01 0101 020203".replace(' ', ""));
+}
+
+#[test]
+fn a_guess_is_an_ordinary_update_for_an_osd_without_the_method() {
+    struct Older(Direct);
+    impl Transport for Older {
+        async fn call(&self, request: Request) -> Result<Bytes> {
+            let method = if request.method == "guessed_write" { "unknown_write" } else { request.method };
+            self.0.call(Request { method, ..request }).await
+        }
+    }
+    let store = Direct::default();
+    create(&store);
+    let index = ExtendedIndex::new(now(Index::open(Older(store), "i")).unwrap());
+    let outcomes = [(); 2].map(|()| now(index.submit_guess(guess_absent("k\0"), None)).unwrap().updated);
+    assert_eq!(outcomes, [Updated::Applied(1), Updated::Conflict]);
 }
 
 #[test]

@@ -12,8 +12,13 @@ use std::{
 };
 
 use bytes::Bytes;
-use client::classes::index::{AttachedWrite, Header, LeafRead, LeafWrite, Reply, State, decode, encode};
-use index::{Batch, Condition, ExtendedIndex, Grouping, Index, Outcome, Request, Settings, Transport, Update};
+use client::classes::index::{
+    AttachedWrite, Attachment, ExtendedWrite, GuessedWrite, Header, LeafRead, LeafWrite, Reply, State, decode, encode,
+};
+use index::{
+    Batch, Condition, Expectation, ExtendedIndex, Grouping, Index, Outcome, Request, Settings, Transport, Update,
+    Updated,
+};
 use types::{Error, ErrorKind, Result, Seed, SeededRandom};
 
 use crate::{
@@ -135,6 +140,38 @@ async fn use_attachment(
     Ok(())
 }
 
+/// Sets a key in the belief that it is absent, and once more with the correction.
+async fn guess(world: &World, index: &ExtendedIndex<Network>, random: &mut SeededRandom) -> Result<(), String> {
+    let (key, mut first) = (key(pick(random, GROUPS), random), None);
+    for _ in 0..2 {
+        let (value, since) = (random.draw().to_le_bytes().to_vec(), world.model.borrow().moment());
+        let expectations = vec![Expectation { from: key.clone(), to: [&key[..], &[0]].concat(), first }];
+        let update =
+            Update { batch: Batch::default().put(key.clone(), value.clone()), expectations, ..Update::default() };
+        let attachment = random.chance(1, 2).then(|| (key.clone(), Bytes::from(value.clone())));
+        let Some(guessed) = tolerate(index.submit_guess(update, attachment).await)? else { break };
+        let is_stored = world.model.borrow().check_get(since, &key, Some(&value)).is_ok();
+        if is_stored != matches!(guessed.updated, Updated::Applied(_)) {
+            return Err(format!("{guessed:?} for {key:?}; stored: {is_stored}"));
+        }
+        if let Some(full) = &guessed.full {
+            index.split(full).await;
+        }
+        let Some(correction) = guessed.correction else { break };
+        world.model.borrow().check_get(since, &key, correction.as_ref().map(|(_, value)| value))?;
+        world.note("corrected guess");
+        first = correction;
+    }
+    Ok(())
+}
+
+/// An update's batch, with conditions in place of its expectations, which must be about single keys and whole values.
+fn as_batch(update: Update) -> Batch {
+    update.expectations.into_iter().fold(update.batch, |batch, Expectation { from, first, .. }| {
+        batch.require(from, first.map_or(Condition::Absent, |(_, value)| Condition::Equals(value)))
+    })
+}
+
 async fn client(world: Rc<World>, mut random: SeededRandom, first: u64, operations: u64) -> Result<(), String> {
     let index = loop {
         if let Some(index) = tolerate(Index::open(Network(world.clone()), "i").await)? {
@@ -153,7 +190,10 @@ async fn client(world: Rc<World>, mut random: SeededRandom, first: u64, operatio
     for number in first..operations {
         let since = world.model.borrow().moment();
         if let Some(index) = extended.filter(|_| random.chance(1, if number / 30 % 2 == 1 { 8 } else { 2 })) {
-            use_attachment(&world, index, &mut random).await?;
+            match random.chance(1, 4) {
+                true => guess(&world, index, &mut random).await?,
+                false => use_attachment(&world, index, &mut random).await?,
+            }
             continue;
         }
         match random.below(32) {
@@ -258,10 +298,9 @@ impl World {
         }
         if let Some(LeafWrite::Apply(batch)) = &write {
             self.model.borrow_mut().observe(batch, None, &reply)?;
-        } else if request.method == "attached_write"
-            && let Ok(AttachedWrite::Update(update, key, attachment)) = decode(&request.input)
-        {
-            self.model.borrow_mut().observe(&update.batch, Some((&key, &attachment.0)), &reply)?;
+        } else if let Some((update, attachment)) = update_of(request) {
+            let attachment = attachment.as_ref().map(|(key, attachment)| (&key[..], &attachment.0[..]));
+            self.model.borrow_mut().observe(&as_batch(update), attachment, &reply)?;
         }
         Ok(output)
     }
@@ -298,8 +337,28 @@ impl World {
     }
 }
 
+type Attaching = Option<(Vec<u8>, Attachment)>;
+
+/// The update that a call carries, with its attachment.
+fn update_of(request: &Request) -> Option<(Update, Attaching)> {
+    let input = &request.input;
+    match request.method {
+        "extended_write" if let Ok(ExtendedWrite::Update(update)) = decode(input) => Some((update, None)),
+        "attached_write" if let Ok(AttachedWrite::Update(update, key, bytes)) = decode(input) => {
+            Some((update, Some((key, bytes))))
+        }
+        "guessed_write" if let Ok(GuessedWrite::Update(update, attachment)) = decode(input) => {
+            Some((update, attachment))
+        }
+        _ => None,
+    }
+}
+
 /// Whether a second delivery of the call is something that another client, or a retry with a token, could cause.
 fn is_repeatable(request: &Request) -> bool {
+    if update_of(request).is_some_and(|(update, _)| !update.expectations.is_empty()) {
+        return false;
+    }
     request.method != "leaf_write"
         || !matches!(decode(&request.input), Ok(LeafWrite::Create { .. } | LeafWrite::Apply(Batch { token: None, .. })))
 }
@@ -416,7 +475,7 @@ fn concurrent_clients_agree_with_the_model() {
         runs += 1;
     });
     println!("{runs} runs: {totals:?}");
-    assert!(runs < 100 || totals.len() == 9, "some events never happened: {totals:?}");
+    assert!(runs < 100 || totals.len() == 10, "some events never happened: {totals:?}");
 }
 
 #[test]

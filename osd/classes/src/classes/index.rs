@@ -7,6 +7,7 @@ mod attachments;
 mod byte_strings;
 mod extended;
 mod format;
+mod guesses;
 mod invariants;
 mod leaf;
 mod messages;
@@ -22,6 +23,7 @@ pub use format::{
     BATCH_BYTES_MAX, BATCH_ITEMS_MAX, FORMAT, Grouping, Header, KEY_BYTES_MAX, Leaf, LeafId, Root, Route, Settings,
     Spare, Split, State, Usage, VALUE_BYTES_MAX, check_key, decode, decode_header, encode,
 };
+pub use guesses::GuessedWrite;
 pub use messages::{Advice, Batch, Condition, Inventory, LeafRead, LeafWrite, Reply, RootRead, RootWrite, Transfer};
 use types::Result;
 
@@ -52,6 +54,7 @@ impl ObjectClass for Index {
                 Method::write("extended_write"),
                 Method::read("attached_read"),
                 Method::write("attached_write"),
+                Method::write("guessed_write"),
             ]
         }
     }
@@ -67,6 +70,7 @@ impl ObjectClass for Index {
             "extended_write" => extended::write(call, decode(input)?)?,
             "attached_read" => return attachments::read(call, decode(input)?).map(|output| encode(&output)),
             "attached_write" => attachments::write(call, decode(input)?)?,
+            "guessed_write" => guesses::write(call, decode(input)?)?,
             _ => return Err(unknown_method(self, method)),
         };
         let new = call.omap_header();

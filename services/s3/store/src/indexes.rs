@@ -14,7 +14,7 @@ use bytes::Bytes;
 use client::{Cluster, Pool, Result};
 use futures::future::BoxFuture;
 use index::{
-    Counters, ExtendedIndex, FullLeaf, Grouping, Index, LeafId, Request, Settings, Transport, Update, Updated,
+    Counters, ExtendedIndex, FullLeaf, Grouping, Guessed, Index, LeafId, Request, Settings, Transport, Update, Updated,
 };
 use telemetry::{CounterBy, clock::boot_clock_now};
 use tokio::sync::Semaphore;
@@ -30,7 +30,7 @@ use crate::{
 
 /// How long an index stays open without being used.
 const IDLE_TIME: Duration = Duration::from_secs(120);
-/// Consecutive overwrites after which the next PUT is expected to be one too.
+/// Below gate 7: consecutive overwrites after which the next PUT is expected to be one too.
 const OVERWRITES_MIN: u8 = 4;
 /// Splits of one index that run in the background. A request that fills another leaf splits it itself.
 const BACKGROUND_SPLITS_MAX: usize = 8;
@@ -64,14 +64,32 @@ impl Transport for Calls {
 }
 
 #[derive(Debug)]
+struct BackgroundRemovals(Arc<Semaphore>);
+
+impl BackgroundRemovals {
+    fn new() -> Self {
+        Self(Arc::new(Semaphore::new(BACKGROUND_REMOVALS_MAX)))
+    }
+
+    /// Starts the removal in a task, or at the limit runs it to its end.
+    async fn run(&self, removal: BoxFuture<'static, ()>) {
+        let Ok(permit) = Arc::clone(&self.0).try_acquire_owned() else { return removal.await };
+        tokio::spawn(async move {
+            removal.await;
+            drop(permit);
+        });
+    }
+}
+
+#[derive(Debug)]
 pub struct OpenIndex {
     pub name: String,
     cluster: Cluster,
     index: Arc<ExtendedIndex<Calls>>,
-    splits_in_background: Arc<AtomicBool>,
+    maintains_in_background: Arc<AtomicBool>,
     /// The leaves that are being split in the background.
     splitting: Arc<Mutex<BTreeSet<LeafId>>>,
-    background_removals: Arc<Semaphore>,
+    background_removals: BackgroundRemovals,
     pub outbox: Outbox,
     outboxes: Arc<Outboxes>,
     pub changes: Changes,
@@ -101,17 +119,35 @@ impl OpenIndex {
     }
 
     /// Applies an update as [`Self::update`] does, and replaces the attachment of one of its keys.
-    pub async fn update_attaching(&self, mut update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Result<Updated> {
+    pub async fn update_attaching(&self, update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Result<Updated> {
+        self.update_guessing(update, attachment, None).await
+    }
+
+    /// Applies an update as [`Self::update_attaching`] does. If the update's first expectation is a guess of an object's
+    /// current version, `guessed` is the object's key, under which a correction is remembered.
+    pub(crate) async fn update_guessing(
+        &self,
+        mut update: Update,
+        attachment: Option<(Vec<u8>, Bytes)>,
+        guessed: Option<&str>,
+    ) -> Result<Updated> {
         // Below the gate, an OSD runs a retry again once it has dropped the result (decision 0700).
         if !self.cluster.map().daemons_support(Release::SEVENTH) {
             update.batch.token = Some(platform::random_bytes()?);
         }
-        let deltas = update.deltas;
-        let (updated, full) = if update.messages.is_empty() {
-            self.index.submit(update, attachment).await?
-        } else {
-            self.outboxes.send(self, update, attachment).await?
-        };
+        let (deltas, has_messages) = (update.deltas, !update.messages.is_empty());
+        let submission = Box::pin(async move {
+            let Some(key) = guessed.filter(|_| self.corrects_guesses()) else {
+                return self.index.submit(update, attachment).await;
+            };
+            let Guessed { updated, full, correction, .. } = self.index.submit_guess(update, attachment).await?;
+            if let Some(record) = correction {
+                self.recent_versions.remember(key, record);
+            }
+            Ok((updated, full))
+        });
+        let (updated, full) =
+            if has_messages { self.outboxes.while_announced(self, submission).await? } else { submission.await? };
         if let (Updated::Applied(_), Some((_, usage))) = (updated, &mut *self.cached_usage()) {
             *usage = [usage[0] + deltas[0], usage[1] + deltas[1]];
         }
@@ -131,7 +167,7 @@ impl OpenIndex {
         if splitting.contains(&full.leaf) {
             return None;
         }
-        if !self.splits_in_background.load(Relaxed) || splitting.len() >= BACKGROUND_SPLITS_MAX {
+        if !self.maintains_in_background.load(Relaxed) || splitting.len() >= BACKGROUND_SPLITS_MAX {
             return Some(full);
         }
         splitting.insert(full.leaf);
@@ -145,20 +181,21 @@ impl OpenIndex {
 
     /// Runs the removal of a record that readers skip. A gateway's request does not wait for it.
     pub(crate) async fn remove_obsolete(&self, removal: BoxFuture<'static, ()>) {
-        match Arc::clone(&self.background_removals).try_acquire_owned() {
-            Ok(permit) if self.splits_in_background.load(Relaxed) => {
-                tokio::spawn(async move {
-                    removal.await;
-                    drop(permit);
-                });
-            }
-            _ => removal.await,
+        if self.maintains_in_background.load(Relaxed) {
+            self.background_removals.run(removal).await
+        } else {
+            removal.await
         }
     }
 
-    /// Whether a PUT should try its update without reading the key. A wrong guess costs a replicated write.
+    /// Whether a leaf corrects a wrong guess in the time of a read. Below gate 7, it costs a replicated write and a read.
+    pub(crate) fn corrects_guesses(&self) -> bool {
+        self.cluster.map().daemons_support(Release::SEVENTH)
+    }
+
+    /// Whether a PUT of a key that is not remembered should try its update without reading the key.
     pub fn expects_new_keys(&self) -> bool {
-        self.overwrites.load(Relaxed) < OVERWRITES_MIN
+        self.corrects_guesses() || self.overwrites.load(Relaxed) < OVERWRITES_MIN
     }
 
     pub fn note_put(&self, is_overwrite: bool) {
@@ -192,7 +229,7 @@ impl OpenIndex {
 pub struct Indexes {
     calls: Calls,
     pub outboxes: Arc<Outboxes>,
-    splits_in_background: Arc<AtomicBool>,
+    maintains_in_background: Arc<AtomicBool>,
     fills: Fills,
     versions: Arc<Mutex<VersionTable>>,
     /// With the time of the last use.
@@ -207,7 +244,7 @@ impl Indexes {
         Self {
             calls,
             outboxes,
-            splits_in_background: Arc::default(),
+            maintains_in_background: Arc::default(),
             fills: Fills::default(),
             versions: Arc::default(),
             open: Mutex::default(),
@@ -217,8 +254,13 @@ impl Indexes {
 
     /// From now on, a write does not wait for the split of a leaf that it fills. A split that the end of the process
     /// interrupts is finished by a later writer. The end of an upload does not wait for the list of uploads either.
+    pub fn maintain_in_background(&self) {
+        self.maintains_in_background.store(true, Relaxed);
+    }
+
+    #[deprecated(note = "use `maintain_in_background`")]
     pub fn split_in_background(&self) {
-        self.splits_in_background.store(true, Relaxed);
+        self.maintain_in_background();
     }
 
     /// The calls so far, by method.
@@ -235,9 +277,9 @@ impl Indexes {
             name: name.to_owned(),
             cluster: self.calls.pool.cluster().clone(),
             index: Arc::new(ExtendedIndex::new(index)),
-            splits_in_background: Arc::clone(&self.splits_in_background),
+            maintains_in_background: Arc::clone(&self.maintains_in_background),
             splitting: Arc::default(),
-            background_removals: Arc::new(Semaphore::new(BACKGROUND_REMOVALS_MAX)),
+            background_removals: BackgroundRemovals::new(),
             outbox: Outbox::default(),
             outboxes: Arc::clone(&self.outboxes),
             changes: Changes::default(),
@@ -313,5 +355,24 @@ pub fn unless_missing<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind == client::ErrorKind::NotFound && error.code().is_none() => Ok(None),
         result => result.map(Some),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{FutureExt, future::pending};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_request_waits_for_its_removal_only_while_the_background_is_at_its_limit() {
+        let removals = BackgroundRemovals::new();
+        let waits = || removals.run(pending().boxed()).now_or_never().is_none();
+        assert!((1..BACKGROUND_REMOVALS_MAX).all(|_| !waits()));
+        removals.run(async {}.boxed()).await;
+        assert!(waits());
+        // The last removal ends, which makes room for one more.
+        drop(removals.0.acquire().await);
+        assert_eq!([waits(), waits()], [false, true]);
     }
 }

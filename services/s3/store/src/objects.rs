@@ -1,8 +1,9 @@
 //! The objects of one bucket: the rules of versions, conditions and uploads, over either kind of index.
 //!
 //! Every change reads the records of one key, decides, and writes with the condition that those records are unchanged.
-//! A conflict starts over. The index therefore orders all changes of a key across gateways. A first attempt may guess
-//! the records instead of reading them, because a wrong guess is a conflict too.
+//! A conflict starts over. The index therefore orders all changes of a key across gateways. An attempt may guess
+//! the current version instead of reading it, because a wrong guess is a conflict too. The leaf then returns a better
+//! guess for the next attempt (decision 0825).
 
 mod deletion;
 #[cfg(test)]
@@ -34,7 +35,7 @@ use client::{
 use futures::future::BoxFuture;
 use index::{Expectation, LeafId};
 
-use self::recent_versions::RecentVersions;
+use self::recent_versions::Guess;
 use crate::{
     Storage, StoreError, StoreResult,
     buckets::{BucketInfo, Layout, Versioning},
@@ -165,6 +166,8 @@ pub enum Scope {
 pub(crate) struct Edit<'a> {
     /// The newest version must still be this one.
     pub current: Option<Option<&'a Version>>,
+    /// `current` has not been read, so a conflict proves nothing about the key.
+    pub is_guess: bool,
     /// Removed or replaced, provided that it is unchanged.
     pub old: Option<&'a Version>,
     pub new: Option<&'a Version>,
@@ -382,6 +385,12 @@ impl Store {
         }
     }
 
+    /// Takes what this gateway remembers of the key, unless a wrong guess would cost more than a read.
+    fn take_guess(&self, key: &str) -> Option<Guess> {
+        let Backend::Indexed(Indexed(index)) = self.backend() else { return None };
+        index.recent_versions.take(key).filter(|_| index.corrects_guesses())
+    }
+
     /// Returns `false` after a conflict.
     async fn apply(&self, actor: &dyn Actor, key: &str, edit: Edit<'_>) -> StoreResult<bool> {
         if let Some(new) = edit.new {
@@ -432,38 +441,32 @@ impl Store {
             (version.modified_ms, version.foreign_id) = (self.storage.clock.now().now_ms(), None);
             version.lock = version.lock.with_default(&bucket, version.modified_ms)?;
             let index = if let Backend::Indexed(Indexed(index)) = self.backend() { Some(index) } else { None };
-            // If the key is new, one call suffices.
-            let expects_new_key = index.as_ref().is_none_or(|index| index.expects_new_keys())
-                && condition.matches.is_none()
-                && condition.unchanged.is_none()
-                && completion.is_none();
+            let data = version.data;
             // A guess must not cause a refusal.
-            let may_guess = |current: Option<&Version>| {
-                let is_plain = |old: &Version| {
-                    old.lock == Lock::default() && (old.data == Data::Nothing || old.data != version.data)
-                };
-                index.is_some() && *condition == Precondition::default() && current.is_none_or(is_plain)
+            let may_guess = |current: &Option<Version>| match current {
+                None => {
+                    !condition.is_outdated(None)
+                        && condition.check(None).is_ok()
+                        && (index.is_some() || completion.is_none())
+                }
+                Some(old) => {
+                    index.is_some()
+                        && *condition == Precondition::default()
+                        && (old.lock == Lock::default() || versioning == Versioning::Enabled)
+                        && (old.data == Data::Nothing || old.data != data)
+                }
             };
-            let recent = index.as_ref().map(|index| &index.recent_versions).filter(|_| seen.is_none());
-            let remembered = recent.and_then(|recent| recent.take(key)).map(|guess| guess.version);
-            let mut unconfirmed = recent.zip(remembered.as_ref().map(|remembered| remembered.guard.clone()));
-            let mut guess = match (seen, remembered) {
-                (Some(seen), _) => Some(seen).filter(|seen| may_guess(seen.as_ref())),
-                (None, Some(old)) => Some(Some(old))
-                    .filter(|old| recent.is_some_and(RecentVersions::is_reliable) && may_guess(old.as_ref())),
-                (None, None) => expects_new_key.then_some(None),
-            };
+            let remembered = || self.take_guess(key).map(|guess| guess.map(|(version, _)| version));
+            let expects_new_key = index.as_ref().is_none_or(|index| index.expects_new_keys());
+            let mut guess = seen.or_else(remembered).or(expects_new_key.then_some(None)).filter(may_guess);
             let mut conflicts = Conflicts::default();
             loop {
                 let is_guess = guess.is_some();
-                let current = match guess.take() {
+                let current = match guess {
                     Some(guess) => guess,
                     None => self.version(key, None).await?,
                 };
                 let current = current.as_ref();
-                if let Some((recent, guard)) = unconfirmed.take_if(|_| !is_guess) {
-                    recent.note_outcome(current.is_some_and(|current| current.guard == guard));
-                }
                 if condition.is_outdated(current) {
                     return Ok(None);
                 }
@@ -499,7 +502,8 @@ impl Store {
                 let events = self.events(&bucket, actor, event, key, &version);
                 let changes = self.track_creation(&bucket, key, &mut version)?;
                 let (old, new) = (replaced.as_ref(), Some(&version));
-                let edit = Edit { current: Some(current), old, new, completion, events, changes, ..Edit::default() };
+                let edit =
+                    Edit { current: Some(current), is_guess, old, new, completion, events, changes, ..Edit::default() };
                 if self.apply(actor, key, edit).await? {
                     if let Some(index) = &index {
                         index.note_put(current.is_some());
@@ -507,6 +511,7 @@ impl Store {
                     return Ok(Some(version));
                 }
                 conflicts.note().await?;
+                guess = remembered().filter(may_guess);
             }
         })
     }

@@ -161,6 +161,15 @@ impl Outboxes {
         update: Update,
         attachment: Option<(Vec<u8>, Bytes)>,
     ) -> Result<(Updated, Option<FullLeaf>)> {
+        self.while_announced(index, index.submit(update, attachment)).await
+    }
+
+    /// Announces the index, and then runs the submission of an update that has messages.
+    pub(crate) async fn while_announced(
+        &self,
+        index: &OpenIndex,
+        submission: impl Future<Output = Result<(Updated, Option<FullLeaf>)>>,
+    ) -> Result<(Updated, Option<FullLeaf>)> {
         let _announced = loop {
             let is_announced = index.outbox.is_announced.read().await;
             if *is_announced {
@@ -177,7 +186,7 @@ impl Outboxes {
             }
         };
         let mut attempt = Attempt { outbox: &index.outbox, sent: &self.sent, reply: None };
-        let (updated, full) = index.submit(update, attachment).await?;
+        let (updated, full) = submission.await?;
         attempt.reply = Some(if let Updated::Applied(leaf) = &updated { Some(*leaf) } else { None });
         Ok((updated, full))
     }

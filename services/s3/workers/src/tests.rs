@@ -171,6 +171,7 @@ fn call_counter(storage: &Storage) -> impl FnMut() -> u64 {
         "extended_write",
         "attached_read",
         "attached_write",
+        "guessed_write",
     ];
     let total = move || methods.map(|method| storage.indexes.calls().with(method).value()).iter().sum::<u64>();
     let mut before = total();
@@ -225,7 +226,7 @@ async fn a_further_part_takes_one_index_call_unless_another_gateway_adds_parts()
 }
 
 #[tokio::test]
-async fn a_series_of_overwrites_reads_first_until_a_key_is_new() {
+async fn an_unseen_key_takes_two_calls_and_a_new_one_only_one_even_after_overwrites() {
     let rig = Rig::start().await;
     let storage = rig.gateway("a").await;
     let (bucket, other) = (create_with_large_leaves(&storage).await, rig.gateway("b").await);
@@ -238,7 +239,7 @@ async fn a_series_of_overwrites_reads_first_until_a_key_is_new() {
         put(&storage, &bucket, key, "").await.unwrap();
         costs.push(calls());
     }
-    assert_eq!(costs, [3, 3, 3, 3, 2, 2, 2, 1]);
+    assert_eq!(costs, [2, 2, 2, 2, 2, 2, 1, 1]);
 }
 
 #[tokio::test]

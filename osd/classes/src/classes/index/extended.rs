@@ -220,11 +220,8 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update
         if grouping.start(from) != grouping.start(lowest) || grouping.end(lowest).is_some_and(|end| *to > end) {
             return Err(Error::invalid("invalid expectation: expected a range within the group of the batch"));
         }
-        // With the prefix that the range's keys share, the store does not prepare a scan of the rest of the leaf.
-        let shared = from.iter().zip(to).take_while(|(low, high)| low == high).count();
-        let page = page_from(call, &prefixed(ENTRY, from), &prefixed(ENTRY, &from[..shared]), 1)?;
-        let holds = match (page.entries.first().filter(|(record, _)| record[1..] < to[..]), first) {
-            (Some((record, value)), Some((key, prefix))) => record[1..] == key[..] && value.starts_with(prefix),
+        let holds = match (first_in(call, from, to)?, first) {
+            (Some((found, value)), Some((key, prefix))) => found == *key && value.starts_with(prefix),
             (found, expected) => found.is_none() && expected.is_none(),
         };
         if !holds {
@@ -243,6 +240,14 @@ pub(super) fn apply(call: &mut Call<'_, '_>, mut extras: Extras, update: &Update
         call.omap_set(records)?;
     }
     Ok(reply)
+}
+
+/// The key and the value of the first entry in `from..to`.
+pub(super) fn first_in(call: &Call<'_, '_>, from: &[u8], to: &[u8]) -> Result<Option<(Vec<u8>, Bytes)>> {
+    // With the prefix that the range's keys share, the store does not prepare a scan of the rest of the leaf.
+    let shared = from.iter().zip(to).take_while(|(low, high)| low == high).count();
+    let mut page = page_from(call, &prefixed(ENTRY, from), &prefixed(ENTRY, &from[..shared]), 1)?;
+    Ok(page.entries.pop().map(|(record, value)| (record[1..].to_vec(), value)).filter(|(key, _)| key.as_slice() < to))
 }
 
 /// The lowest key above all keys that begin with `prefix`, if there is one.

@@ -15,7 +15,7 @@ use index::{BATCH_ITEMS_MAX, Condition, LeafId, Update, Updated};
 
 use super::{
     Actor, Backend, Conflicts, Deletion, Edit, Indexed, MarkerQuota, Precondition, Scope, Store, Version, VersionId,
-    indexed, recent_versions::Guess, records,
+    indexed, records,
 };
 use crate::{StoreResult, admission::Ticket, buckets::Versioning, outbox::Message, replication::state::Origin};
 
@@ -41,6 +41,7 @@ struct Scanned {
 #[derive(Default)]
 struct Plan {
     current: Option<Option<Version>>,
+    is_guess: bool,
     old: Option<Version>,
     marker: Option<Version>,
     is_oldest: bool,
@@ -52,6 +53,7 @@ impl Plan {
     fn edit(&self) -> Edit<'_> {
         Edit {
             current: self.current.as_ref().map(Option::as_ref),
+            is_guess: self.is_guess,
             old: self.old.as_ref(),
             new: self.marker.as_ref(),
             is_oldest: self.is_oldest,
@@ -173,35 +175,20 @@ impl Store {
     pub fn delete<'a>(&'a self, key: &'a str, deletion: &'a Deletion, actor: &'a dyn Actor) -> BoxFuture<'a, Outcome> {
         Box::pin(async move {
             let _exclusive = self.storage.key_locks.lock((self.bucket.id, key.to_owned())).await;
-            let (backend, mut conflicts) = (self.backend(), Conflicts::default());
-            let mut unconfirmed = None;
-            if let Backend::Indexed(Indexed(index)) = &backend
-                && let Some(guess) = index.recent_versions.take(key)
-            {
-                let recent = &index.recent_versions;
-                if !recent.is_reliable() {
-                    unconfirmed = Some((recent, guess.version.guard));
-                } else if let Some(plan) = Box::pin(self.plan_unread(key, deletion, actor, guess)).await {
-                    let is_applied = self.apply(actor, key, plan.edit()).await?;
-                    recent.note_outcome(is_applied);
-                    if is_applied {
-                        return Ok(plan.into_result());
-                    }
-                }
-            }
-            while let Some(plan) = self.plan(key, deletion, actor, None).await? {
-                if let Some((recent, guard)) = unconfirmed.take().filter(|_| deletion.id.is_none()) {
-                    let current = plan.current.iter().flatten().chain(&plan.old).next();
-                    recent.note_outcome(current.is_some_and(|current| current.guard == guard));
-                }
+            let mut conflicts = Conflicts::default();
+            loop {
+                let plan = match Box::pin(self.plan_unread(key, deletion, actor)).await {
+                    None => self.plan(key, deletion, actor, None).await?,
+                    guessed => guessed,
+                };
+                let Some(plan) = plan else { return Ok(None) };
                 if self.apply(actor, key, plan.edit()).await? {
                     return Ok(plan.into_result());
                 } else if plan.is_oldest {
-                    break;
+                    return Ok(None);
                 }
                 conflicts.note().await?;
             }
-            Ok(None)
         })
     }
 
@@ -305,13 +292,16 @@ impl Store {
     }
 
     /// Plans a deletion without a read. `None` if only the stored version can decide, as for every refusal.
-    async fn plan_unread(&self, key: &str, deletion: &Deletion, actor: &dyn Actor, guess: Guess) -> Option<Plan> {
-        if deletion.scope != Scope::Any || deletion.id.is_some_and(|id| id != guess.version.id) {
+    async fn plan_unread(&self, key: &str, deletion: &Deletion, actor: &dyn Actor) -> Option<Plan> {
+        let guess = self.take_guess(key)?;
+        let current = guess.as_ref().map(|(version, _)| version.clone());
+        let is_current = |id| current.as_ref().is_some_and(|current| current.id == id);
+        if deletion.scope != Scope::Any || !deletion.id.is_none_or(is_current) {
             return None;
         }
-        let scanned = Scanned { versions: vec![(guess.version.clone(), guess.value)], is_complete: false };
+        let scanned = Scanned { is_complete: guess.is_none(), versions: Vec::from_iter(guess) };
         let plan = self.plan(key, deletion, actor, Some(&scanned)).await.ok()??;
-        Some(Plan { current: Some(Some(guess.version)), ..plan })
+        Some(Plan { current: Some(current), is_guess: true, ..plan })
     }
 
     /// `None` if there is nothing to do.
@@ -366,7 +356,7 @@ impl Store {
             marker.replication.origin = Origin::Lifecycle;
         }
         let events = self.events(&bucket, actor, marked, key, &marker);
-        Ok(Some(Plan { current: Some(found), old, marker: Some(marker), is_oldest: false, events, changes }))
+        Ok(Some(Plan { current: Some(found), old, marker: Some(marker), events, changes, ..Plan::default() }))
     }
 }
 

@@ -48,11 +48,11 @@ impl Indexed {
     }
 
     async fn update(&self, update: Update) -> Served<bool> {
-        self.update_attaching(update, None).await
+        Self::is_applied(self.0.update(update).await?)
     }
 
-    async fn update_attaching(&self, update: Update, attachment: Option<(Vec<u8>, Bytes)>) -> Served<bool> {
-        match self.0.update_attaching(update, attachment).await? {
+    fn is_applied(updated: Updated) -> Served<bool> {
+        match updated {
             Updated::Applied(_) => Ok(true),
             Updated::Conflict => Ok(false),
             Updated::Sealed(leaf, seal) => Err(Stop::Sealed(leaf, seal)),
@@ -79,7 +79,7 @@ impl Indexed {
             return Ok(None);
         };
         let version = Version::of_record(&record.0, &record.1)?;
-        self.0.recent_versions.remember(key, record);
+        self.0.recent_versions.remember(key, Some(record));
         Ok(Some(version))
     }
 
@@ -196,9 +196,10 @@ impl Indexed {
             |new: &Version| edit.current.is_some_and(|old| old.is_none_or(|old| new.position >= old.position));
         let current = stored.filter(|_| edit.new.is_some_and(is_current)).cloned();
         self.0.recent_versions.forget(key);
-        let applied = self.update_attaching(update, record.zip(edit.attachment()?)).await?;
+        let (attachment, guessed) = (record.zip(edit.attachment()?), edit.is_guess.then_some(key));
+        let applied = Self::is_applied(self.0.update_guessing(update, attachment, guessed).await?)?;
         if let Some((record, Some(value))) = current.filter(|_| applied) {
-            self.0.recent_versions.remember(key, (record, value));
+            self.0.recent_versions.remember(key, Some((record, value)));
         }
         if let Some(completion) = edit.completion.filter(|_| applied) {
             self.unlist(key, completion.upload.id).await;

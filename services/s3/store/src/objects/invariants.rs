@@ -35,6 +35,8 @@ pub(super) fn assert_new_data(data: Data, is_open: impl Fn(Tag) -> bool) {
 impl Edit<'_> {
     /// `is_open` tells whether this gateway has issued a tag and not settled it.
     pub(super) fn assert_invariants(&self, is_open: impl Fn(Tag) -> bool) {
+        let is_first_expectation = self.current.is_some() && self.expectations.is_empty();
+        assert!(!self.is_guess || is_first_expectation, "a leaf corrects only the first expectation of an update");
         let Some(new) = self.new else {
             assert!(self.old.is_some() && self.completion.is_none(), "an edit without a new version is a deletion");
             return;

@@ -121,7 +121,7 @@ impl Indexed {
                 }
                 let value = Version::of_record(&record, &stored)?;
                 if versions.is_none() {
-                    self.0.recent_versions.remember(&key, (record, stored));
+                    self.0.recent_versions.remember(&key, Some((record, stored)));
                 }
                 let is_latest = match resumed {
                     Some((resumed, newest)) if resumed == key => newest == Some(value.position),

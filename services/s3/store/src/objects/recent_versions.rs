@@ -1,4 +1,5 @@
 //! The current versions that this gateway has recently stored, read or listed, so that a change need not read its key.
+//! A leaf's correction of a wrong guess arrives here too, and serves the change's next attempt (decision 0825).
 //!
 //! Invariants
 //! 1. A record from here is only a guess. It is never shown to a client, and never causes a refusal.
@@ -9,10 +10,7 @@ use std::{
     collections::HashMap,
     hash::{BuildHasher, RandomState},
     mem,
-    sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU8, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use super::{Version, records};
@@ -21,12 +19,9 @@ use super::{Version, records};
 const GENERATION_BYTES: usize = 2 << 20;
 /// What an entry costs beside its key and value.
 const ENTRY_BYTES: usize = 128;
-/// After a wrong guess, so many remembered versions in a row must have proved right before the next guess. A right
-/// guess saves one round trip and a wrong one costs two, so gateways that take turns at the same keys must not guess.
-const CONFIRMATIONS_MIN: u8 = 4;
 
-/// The key and the value of a version in the index.
-type Record = (Vec<u8>, Vec<u8>);
+/// The key and the value of a version in the index, or `None` for an object key without versions.
+type Record = Option<(Vec<u8>, Vec<u8>)>;
 
 /// The records of all buckets, by the hash of the bucket and the object key.
 #[derive(Debug, Default)]
@@ -39,7 +34,7 @@ pub(crate) struct VersionTable {
 
 impl VersionTable {
     fn insert(&mut self, hash: u64, record: Record) {
-        let bytes = ENTRY_BYTES + record.0.capacity() + record.1.capacity();
+        let bytes = ENTRY_BYTES + record.as_ref().map_or(0, |(key, value)| key.capacity() + value.capacity());
         if self.bytes + bytes > GENERATION_BYTES {
             (self.older, self.bytes) = (mem::take(&mut self.newer), 0);
         }
@@ -59,25 +54,21 @@ pub(crate) struct RecentVersions {
     table: Arc<Mutex<VersionTable>>,
     /// Its random key separates the buckets.
     hasher: RandomState,
-    missing_confirmations: AtomicU8,
 }
 
-/// The version that a change expects to be the current one.
-pub(super) struct Guess {
-    pub version: Version,
-    pub value: Vec<u8>,
-}
+/// The version that a change expects to be the current one, with its stored value. `None` if it expects no version.
+pub(super) type Guess = Option<(Version, Vec<u8>)>;
 
 impl RecentVersions {
     pub fn new(table: Arc<Mutex<VersionTable>>) -> Self {
-        Self { table, hasher: RandomState::new(), missing_confirmations: AtomicU8::new(0) }
+        Self { table, hasher: RandomState::new() }
     }
 
     fn table(&self) -> MutexGuard<'_, VersionTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn remember(&self, key: &str, record: Record) {
+    pub(crate) fn remember(&self, key: &str, record: Record) {
         self.table().insert(self.hasher.hash_one(key), record);
     }
 
@@ -85,23 +76,13 @@ impl RecentVersions {
         self.table().take(self.hasher.hash_one(key));
     }
 
-    /// Removes and returns the remembered version. The caller reports with [`Self::note_outcome`] whether it was right.
+    /// Removes and returns what is remembered of the key.
     pub(super) fn take(&self, key: &str) -> Option<Guess> {
-        let (record, value) = self.table().take(self.hasher.hash_one(key))?;
+        let Some((record, value)) = self.table().take(self.hasher.hash_one(key))? else { return Some(None) };
         let is_of_key = record.starts_with(&records::versions_prefix(key));
         // The read that replaces the guess reports a damaged record.
         let version = Version::of_record(&record, &value).ok().filter(|_| is_of_key)?;
-        Some(Guess { version, value })
-    }
-
-    /// Whether a change should rely on a remembered version, or only compare it with the one that it reads.
-    pub(super) fn is_reliable(&self) -> bool {
-        self.missing_confirmations.load(Relaxed) == 0
-    }
-
-    pub(super) fn note_outcome(&self, was_right: bool) {
-        let next = |missing: u8| if was_right { missing.saturating_sub(1) } else { CONFIRMATIONS_MIN };
-        self.missing_confirmations.update(Relaxed, Relaxed, next);
+        Some(Some((version, value)))
     }
 }
 
@@ -110,7 +91,7 @@ mod tests {
     use super::*;
 
     fn record(key: &str) -> Record {
-        (records::version_key(key, 0), Version::default().to_value().unwrap())
+        Some((records::version_key(key, 0), Version::default().to_value().unwrap()))
     }
 
     #[test]

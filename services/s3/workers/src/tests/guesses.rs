@@ -48,27 +48,56 @@ async fn a_key_that_was_stored_read_or_listed_is_changed_with_one_call() {
     assert_eq!(store.storage.usage(&store.bucket).await.unwrap(), (0, 0));
 }
 
+/// The number of the last commit of the bucket's only leaf.
+async fn commits(store: &Store) -> u64 {
+    let index = store.storage.indexes.open(&store.bucket.index_name().unwrap()).await.unwrap();
+    store.storage.pools.index.object(index.leaf_object(1)).stat().await.unwrap().user_version
+}
+
 #[tokio::test]
-async fn a_gateway_stops_guessing_while_another_one_changes_its_keys() {
+async fn a_wrong_guess_costs_one_call_and_no_commit() {
     let rig = Rig::start().await;
     let [store, other] = start(&rig).await;
-    write(&store, "key", "").await;
-    let (mut calls, mut costs) = (call_counter(&store.storage), Vec::new());
-    for is_disturbed in [true, true, true, false, false, false, false, false] {
-        if is_disturbed {
-            write(&other, "key", "").await;
+    for is_versioned in [false, true] {
+        if is_versioned {
+            let enabled = Some(encode(&Versioning::Enabled));
+            store.storage.set_setting(&store.bucket, VERSIONING, enabled, &Silent).await.unwrap();
         }
-        write(&store, "key", "").await;
+        let key = &format!("key-{is_versioned}");
+        // The first guess is that the key is new. The others are versions that have been replaced or deleted.
+        for (is_deleted_first, is_deletion) in [(false, false), (false, false), (true, false), (false, true)] {
+            match is_deleted_first {
+                true => drop(delete(&other, key).await.unwrap()),
+                false => write(&other, key, "").await,
+            }
+            let (before, mut calls) = (commits(&store).await, call_counter(&store.storage));
+            match is_deletion {
+                true => drop(delete(&store, key).await.unwrap()),
+                false => write(&store, key, "").await,
+            }
+            assert_eq!((calls(), commits(&store).await - before), (2, 1), "{key}: {is_deleted_first}, {is_deletion}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn below_gate_7_a_gateway_guesses_only_new_keys() {
+    let settings = testing::Settings { osds: 1, ..Default::default() };
+    let rig = Rig(testing::Cluster::start_forgetful_at_gate(settings, 100, types::Release::SIXTH).await.unwrap());
+    let [store, _] = start(&rig).await;
+    let (mut calls, mut costs) = (call_counter(&store.storage), Vec::new());
+    for key in ["key"; 6].into_iter().chain(["new", "newer"]) {
+        write(&store, key, "").await;
         costs.push(calls());
     }
-    assert_eq!(costs, [3, 2, 2, 2, 2, 2, 2, 1]);
+    // A conflict also takes a search for the update's token. A series of overwrites reads first, until a key is new.
+    assert_eq!(costs, [1, 4, 4, 4, 4, 2, 2, 1]);
 }
 
 #[tokio::test]
 async fn an_outdated_guess_neither_takes_effect_nor_refuses_a_change() {
     let rig = Rig::start().await;
     let [first, other] = start(&rig).await;
-    // Each case has a gateway whose guesses have never failed.
     let remembering = async |key: &str| {
         let store = rig.gateway(key).await.store(&first.bucket).await.unwrap();
         store.version(key, None).await.unwrap().unwrap();

@@ -320,6 +320,8 @@ async fn run(seed: Seed, gate: Release, is_sharded: bool) -> usize {
     for gateway in &mut gateways {
         gateway.join().await;
     }
+    let guesses = gateways.iter().map(|gateway| gateway.storage.indexes.calls().with("guessed_write").value());
+    assert_eq!(guesses.sum::<u64>() > 0, gate >= Release::SEVENTH, "leaves correct guesses from gate 7 on");
     check_the_end(&rig, &world).await;
     let (acknowledged, unknown) =
         (world.history().acknowledged_writes(), world.unknown_outcomes.load(Ordering::Relaxed));

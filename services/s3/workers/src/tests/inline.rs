@@ -181,7 +181,7 @@ async fn a_gateway_that_dies_at_any_call_loses_no_inline_data() {
 async fn a_write_does_not_wait_for_a_split_in_the_background() {
     let rig = Rig::start().await;
     let store = start(&rig).await;
-    store.storage.indexes.split_in_background();
+    store.storage.indexes.maintain_in_background();
     let index = store.storage.indexes.open(&store.bucket.index_name().unwrap()).await.unwrap();
     for key in ["a", "b", "c", "e", "f", "g", "h"] {
         assert!(put_is_inline(&store, key).await);

@@ -11,10 +11,10 @@ use s3_policy::Account;
 use s3_store::{
     Storage, StoreError, StoreResult,
     buckets::{BucketInfo, VERSIONING, Versioning},
-    objects::{Actor, Event, Part, Precondition, Version},
+    objects::{Actor, Deletion, Event, Part, Precondition, Version},
 };
 
-use super::{Rig, Silent, create, put, upload};
+use super::{Rig, Silent, create, put, read, upload};
 
 /// Runs `work` until it ends or has submitted `calls` operations, as if its gateway were then frozen or killed.
 pub(super) async fn run_calls<T>(storage: &Storage, calls: u64, work: &mut BoxFuture<'_, T>) -> Option<T> {
@@ -68,6 +68,32 @@ async fn late_settings_and_parts_do_not_overwrite_later_ones() {
         futures::future::join_all(running).await;
         assert_eq!(storage.bucket_now(&bucket).await.unwrap().setting("policy"), value.as_ref(), "{calls} calls");
         assert_eq!(store.parts("key", id, 0, 1).await.unwrap().0[0].etag, "later", "{calls} calls");
+    }
+}
+
+#[tokio::test]
+async fn the_correction_of_a_guess_does_not_let_a_late_change_overwrite_a_later_one() {
+    let rig = Rig::start().await;
+    let (slow, storage) = (rig.gateway("a").await, rig.gateway("b").await);
+    let bucket = create(&storage, "bucket", false).await;
+    let (stalled, store) = (slow.store(&bucket).await.unwrap(), storage.store(&bucket).await.unwrap());
+    let (condition, deletion) = (Precondition::default(), Deletion::default());
+    for (calls, is_deletion) in (1..=4).flat_map(|calls| [(calls, false), (calls, true)]) {
+        put(&slow, &bucket, "key", "remembered").await.unwrap();
+        put(&storage, &bucket, "key", "unseen").await.unwrap();
+        let client = Impatient::default();
+        let mut late = match is_deletion {
+            true => stalled.delete("key", &deletion, &client),
+            false => stalled.put("key", Version::default(), &condition, None, (&client, "")),
+        };
+        let has_ended = run_calls(&slow, calls, &mut late).await.is_some();
+        client.0.store(true, Ordering::Relaxed);
+        put(&storage, &bucket, "key", "later").await.unwrap();
+        if !has_ended {
+            let outcome = late.await;
+            assert!(matches!(outcome, Ok(_) | Err(StoreError::Busy)), "{outcome:?}");
+        }
+        assert_eq!(read(&store, "key").await.as_deref(), Some("later"), "{calls} calls, deletion: {is_deletion}");
     }
 }
 
