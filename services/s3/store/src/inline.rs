@@ -183,13 +183,16 @@ impl Storage {
 
     /// Decides up to which size new objects are inline, and returns that size.
     pub async fn review_inlining(&self) -> Result<u64> {
+        self.review_inlining_with(*self.inlining.options.read().await?).await
+    }
+
+    async fn review_inlining_with(&self, options: InlineOptions) -> Result<u64> {
         let (mut object_bytes, mut reason) = (0, "the upgrade is not finished");
         // Commands write objects too, and should not report the usual first decision.
         let is_first = !self.inlining.is_supported();
         let mut is_at_limit = false;
         if self.supports_inline().await? {
             self.inlining.is_supported.store(true, Relaxed);
-            let options = self.inlining.options.read().await?;
             (object_bytes, reason) = if options.object_bytes == 0 || self.has_room_inline(options.pool_bytes).await? {
                 (options.object_bytes.min(OBJECT_BYTES_MAX), "the option inline_object_bytes")
             } else {
@@ -221,7 +224,8 @@ impl Storage {
                 let is_recent = |at: Time| now.since(at) < IDLE_AFTER;
                 if used_at.is_some_and(is_recent) || !allowed.is_some_and(|(at, old)| is_recent(at) && old == options) {
                     allowed = None;
-                    let is_allowed = self.review_inlining().await? > 0 && self.inlining.is_at_limit() == Some(false);
+                    let is_allowed =
+                        self.review_inlining_with(options).await? > 0 && self.inlining.is_at_limit() == Some(false);
                     allowed = is_allowed.then_some((now, options));
                 }
                 Ok::<(), Error>(())
