@@ -9,6 +9,7 @@
 //! `mapped` writes dirty mapped pages back, and `stores` holds them during a recall. `settling` waits for the
 //! kernel's threads, and `kernel_sizes` records the sizes that they may apply. `recall` orders the steps of
 //! returning a lease, `mirror_table` holds the mirrors, and `data_cache` keeps data that the kernel drops needlessly.
+//! `unchanged` finds the changes of attributes that need no request.
 
 mod cache;
 mod coherence;
@@ -33,6 +34,7 @@ mod sizes;
 mod snapshots;
 mod stored;
 mod stores;
+mod unchanged;
 mod write_back;
 mod write_errors;
 mod writes;

@@ -11,6 +11,7 @@ use mds_state::{
         WriteGrant, Written,
     },
 };
+use types::Time;
 
 use super::{
     Response, State, Volume, data_cache::DataCache, deferring::Logged, is_change, mirror::Mirror, recall::Event,
@@ -110,6 +111,8 @@ pub(super) struct Node {
     pub range_start: Option<u64>,
     /// Counts the replies to `Resize`.
     pub resizes: u32,
+    /// When the MDS's reply to this client's last `Create` or `SetAttr` of the inode arrived.
+    pub changed_at: Option<Time>,
     pub logged: Logged,
     /// This client's writes that `inode` does not reflect.
     pub written: Option<Written>,
@@ -454,6 +457,9 @@ impl Volume {
                 let page = Page { entries: entries.clone(), next: *next, described: state.count_cached(entries) };
                 state.leases.get_or_add(directory).entries.pages.insert(position, page);
                 state.leases.note_entry();
+            }
+            (Operation::Create { .. } | Operation::SetAttr { .. }, &Outcome::Done(ino)) => {
+                state.leases.get_mut(ino).into_iter().for_each(|node| node.changed_at = Some(self.backend.now()));
             }
             (Operation::RemoveSnapshot(_), _) => state.snapshots.forget_seen(),
             (Operation::Delegate { .. }, Outcome::Value(encoded)) => {

@@ -219,11 +219,15 @@ impl Volume {
         {
             return Ok(response);
         }
-        if let Operation::SetAttr { ino, changes, .. } = &operation
-            && changes.mtime.is_some()
-        {
-            // The MDS will recall the write grant. The flush need not wait for that round trip.
-            self.start_flush(&mut self.lock(), *ino);
+        if let &Operation::SetAttr { ino, changes, .. } = &operation {
+            let state = &mut *self.lock();
+            if let Some(response) = self.reply_if_unchanged(state, ino, changes, caller) {
+                return Ok(response);
+            }
+            if changes.mtime.is_some() {
+                // The MDS will recall the write grant. The flush need not wait for that round trip.
+                self.start_flush(state, ino);
+            }
         }
         self.call(0, caller, operation).await
     }

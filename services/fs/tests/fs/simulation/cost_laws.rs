@@ -2,7 +2,9 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use filesystem::{Errno, FileSystem, MountOptions, OBJECT_BYTES, Result, SetAttr, VolumeAdmin, kernel::Route};
+use filesystem::{
+    Credentials, Errno, FileSystem, MountOptions, OBJECT_BYTES, Result, SetAttr, VolumeAdmin, kernel::Route,
+};
 use mds_state::{format::Key, protocol::Context};
 use types::Seed;
 
@@ -303,4 +305,39 @@ fn a_directory_beyond_the_cache_loads_inodes_only_for_a_client_that_uses_them() 
         assert!(requests <= PAGE + 2 * pages + 8, "{files} attributes took {requests} requests");
         Ok(())
     });
+}
+
+#[test]
+fn a_change_of_attributes_that_repeats_the_previous_one_at_once_needs_no_request() {
+    let scenario = async |world: &Arc<World>, _| {
+        world.start_mds();
+        let fs = mount(world, 0, false).await;
+        let id = fs.mknod(mkdir(&fs, "/d").await.unwrap(), b"file", 0o100_644, 0, 0, ROOT).await.unwrap().id;
+        let (mode, owner) = (
+            |mode| SetAttr { mode: Some(mode), ..SetAttr::default() },
+            |uid| SetAttr { uid: Some(uid), ..SetAttr::default() },
+        );
+        let stranger = &Credentials::new(7, 7, Vec::new());
+        for (delay_ms, changes, caller, expected) in [
+            (0, owner(0), ROOT, Ok(false)),
+            (0, mode(0o644), ROOT, Ok(false)),
+            (0, mode(0o644), stranger, Err(Errno::EPERM)),
+            (0, owner(5), ROOT, Ok(true)),
+            (0, mode(0o4755), ROOT, Ok(true)),
+            // This clears the set-user-id bit.
+            (0, owner(5), ROOT, Ok(true)),
+            (8, owner(5), ROOT, Ok(false)),
+            (2, owner(5), ROOT, Ok(true)),
+        ] {
+            if delay_ms > 0 {
+                pause(delay_ms).await;
+            }
+            let (before, requests) = (fs.getattr(id).await.unwrap(), world.lock().statistics.requests);
+            let is_recorded = fs.setattr(id, &changes, None, caller).await.map(|attr| attr.ctime > before.ctime);
+            let is_sent = world.lock().statistics.requests > requests;
+            assert_eq!((is_recorded, is_sent), (expected, expected != Ok(false)), "{changes:?} after {delay_ms} ms");
+        }
+        Ok(())
+    };
+    run(Seed(0), None, scenario).unwrap();
 }
