@@ -257,18 +257,26 @@ impl Desk {
     }
 
     fn hear_tick(&mut self) {
-        let members = self.consensus.members();
-        let members: BTreeSet<MonId> = members.voters.intersection(&members.answering).copied().collect();
-        if let Some(leading) = &mut self.leading
-            && leading.quorum != members
-        {
+        self.follow_quorum();
+        self.hear(Event::Tick);
+        self.follow_members();
+        self.ask_hosts();
+    }
+
+    /// Tells the machine of a change of the voters that reply.
+    fn follow_quorum(&mut self) {
+        let Some(leading) = &mut self.leading else { return };
+        let known = self.consensus.members();
+        let mut members: BTreeSet<MonId> = known.voters.intersection(&known.answering).copied().collect();
+        // The followers count a removed voter until they have the entry that the leader already applies to itself.
+        if leading.is_changing_members {
+            members.extend(leading.quorum.difference(&known.voters));
+        }
+        if leading.quorum != members {
             leading.quorum.clone_from(&members);
             let quorum = Quorum { leader: Some(self.id), members, term: leading.term };
             self.hear(Event::Quorum(quorum));
         }
-        self.hear(Event::Tick);
-        self.follow_members();
-        self.ask_hosts();
     }
 
     fn ask_hosts(&mut self) {
@@ -302,7 +310,10 @@ impl Desk {
             leading.is_changing_members = false;
         }
         match outcome {
-            Ok(()) => self.follow_members(),
+            Ok(()) => {
+                self.follow_quorum();
+                self.follow_members();
+            }
             // The next tick looks again what is missing.
             Err(error) => tracing::info!(%error, "the membership change was not confirmed; retrying"),
         }

@@ -315,9 +315,12 @@ pub(crate) fn survey(view: &View<'_>) -> Result<Hardware> {
     let assumed = reported.filter(|disk| disk.is_unidentified).flat_map(|disk| &disk.daemons);
     survey.unknown_disks.extend(assumed.filter(|name| name.starts_with("osd.") || name.starts_with("mon.")).cloned());
 
+    // A removed monitor votes until the others have committed the new membership, so it still raises the majority.
+    let leaving = view.memory.quorum.members.iter().filter(|id| !map.monitors.contains_key(id)).count();
+    let majority = (voters.len() + leaving) / 2 + 1;
     let monitors = [
         Service { name: "current copy of the cluster's keys".to_owned(), places: keys, needed: 1, holds_data: true },
-        Service { name: MONITORS.to_owned(), places: quorum, needed: voters.len() / 2 + 1, holds_data: false },
+        Service { name: MONITORS.to_owned(), places: quorum, needed: majority, holds_data: false },
     ];
     let services: Vec<Service> = monitors.into_iter().chain(gateways).chain(metadata_servers).collect();
     let expected = survey.expected_services(&services, &voters, &silent);

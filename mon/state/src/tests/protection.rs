@@ -616,6 +616,15 @@ fn the_report_names_what_is_down() {
 }
 
 #[test]
+fn a_removed_monitor_raises_the_majority_for_as_long_as_it_votes() {
+    let mut fleet = three_hosts();
+    fleet.rig.hear(Event::Quorum(quorum(&[1, 2, 3, 4])));
+    assert!(fleet.survives().contains("service stops"), "{}", fleet.survives());
+    fleet.rig.hear(Event::Quorum(quorum(&[1, 2, 3])));
+    assert_eq!(fleet.survives(), "any 1 disk or host");
+}
+
+#[test]
 fn the_list_of_what_is_down_is_bounded() {
     let mut fleet = Fleet::server(&[1], &[8]);
     fleet.run("osd down 0 1 2 3 4 5 6");
