@@ -225,7 +225,7 @@ impl Server {
             background.spawn(pipeline.freezes.clone().tick());
             self.gateway.storage.blobs.set_cache_bytes(self.options.cache_bytes);
             self.gateway.storage.admission.set_memory(self.options.memory_bytes);
-            self.gateway.storage.indexes.split_in_background();
+            self.gateway.storage.indexes.maintain_in_background();
             let (workers, mut running) = (self.gateway.start_workers(), self.gateway.storage.keep_alive());
             let mut accepted = accepted.into_iter();
             loop {

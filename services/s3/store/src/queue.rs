@@ -5,11 +5,12 @@
 //! handlers must tolerate a second, concurrent run. Due times are in cluster time.
 //!
 //! The last byte of the key selects the partition. A gateway reads a partition when a task that it knows of is due, and
-//! looks up the first task of every partition each [`POLL_MS`], to find the tasks of other processes.
+//! looks up the first task of every partition to find the tasks of other processes. A single gateway does that in each
+//! [`POLL_MS`]. Several gateways take turns of [`TURN_MS`].
 
 use std::{
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -26,6 +27,10 @@ use crate::{
 };
 
 const POLL_MS: u64 = 15_000;
+/// Longer than [`POLL_MS`], because several gateways run on several hosts, and their reads cross the network.
+const TURN_MS: u64 = 30_000;
+/// More gateways than this share turns, so that each looks within two minutes even if all others are stuck.
+const TURNS_MAX: u64 = 4;
 /// How long a partition in an inactive PG may delay the others.
 const POLL_TIME_MAX: Duration = Duration::from_secs(3);
 pub const LEASE_MS: u64 = 60_000;
@@ -78,6 +83,23 @@ impl Task {
     }
 }
 
+/// A gateway's place in the order in which the gateways look for tasks.
+#[derive(Debug, Clone, Copy, Default)]
+struct Turn {
+    earlier: u64,
+    later: u64,
+}
+
+impl Turn {
+    /// The start of this gateway's first turn after `now_ms`.
+    fn next_ms(self, now_ms: u64) -> u64 {
+        let turns = (self.earlier + 1 + self.later).min(TURNS_MAX);
+        let length_ms = if turns == 1 { POLL_MS } else { TURN_MS };
+        let period = now_ms / length_ms + 1;
+        (period + (self.earlier % turns + turns - period % turns) % turns) * length_ms
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct Queue {
     pub(crate) table: Table,
@@ -86,13 +108,14 @@ pub struct Queue {
     /// When the first known task of each partition is due; `u64::MAX` if none is known.
     polls: Arc<[AtomicU64]>,
     next_discovery_ms: Arc<AtomicU64>,
+    turn: Arc<Mutex<Turn>>,
 }
 
 impl Queue {
     /// The queue owns the keys of `table` that begin with `prefix`.
     pub(crate) fn new(table: Table, prefix: u8, clock: ClusterClock) -> Self {
         let polls = table.partitions().map(|_| AtomicU64::new(u64::MAX)).collect();
-        Self { table, prefix, clock, polls, next_discovery_ms: Arc::default() }
+        Self { table, prefix, clock, polls, next_discovery_ms: Arc::default(), turn: Arc::default() }
     }
 
     /// A queue with a table of its own.
@@ -120,6 +143,11 @@ impl Queue {
     /// Makes [`Self::poll`] read a partition at `due_ms` at the latest.
     pub(crate) fn wake(&self, partition: Partition, due_ms: u64) {
         self.polls[usize::from(partition.0)].fetch_min(due_ms, Relaxed);
+    }
+
+    /// Shares the search for tasks with the other live gateways, of which `earlier` have started before this one.
+    pub fn take_turns(&self, earlier: u64, later: u64) {
+        *self.turn.lock().unwrap_or_else(PoisonError::into_inner) = Turn { earlier, later };
     }
 
     /// Whether a task may be due at `due_ms`, by what [`Self::poll`] knows. It reads nothing.
@@ -163,9 +191,10 @@ impl Queue {
         if !self.table.is_partitioned() {
             return self.due(now, b"", limit).await;
         }
-        // A time beyond the interval was set before the clock stepped back.
-        if !(now + 1..=now + POLL_MS).contains(&self.next_discovery_ms.load(Relaxed)) {
-            self.next_discovery_ms.store(now + POLL_MS, Relaxed);
+        let next_ms = self.turn.lock().unwrap_or_else(PoisonError::into_inner).next_ms(now);
+        // A later time was set before the clock stepped back, or for another order.
+        if !(now + 1..=next_ms).contains(&self.next_discovery_ms.load(Relaxed)) {
+            self.next_discovery_ms.store(next_ms, Relaxed);
             self.discover(now).await?;
         }
         let mut waiting: Vec<_> = self.polls.iter().map(|at| at.load(Relaxed)).zip(self.table.partitions()).collect();
@@ -248,6 +277,22 @@ impl Queue {
             }
             Ok(Next::Again { due_ms, payload }) => self.reschedule(task, due_ms, &payload).await.map(drop),
             Err(error) => self.reschedule(task, self.now_ms() + RETRY_MS, payload).await.and(Err(error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn some_gateway_looks_in_each_period_and_each_one_within_four() {
+        for (gateways, now_ms) in (1..10).flat_map(|gateways| [0, 14_999, 15_000, 77_777].map(|now| (gateways, now))) {
+            let next = |earlier| Turn { earlier, later: gateways - 1 - earlier }.next_ms(now_ms);
+            let length_ms = if gateways == 1 { POLL_MS } else { TURN_MS };
+            let periods: std::collections::BTreeSet<u64> = (0..gateways).map(|rank| next(rank) / length_ms).collect();
+            let expected = (1..=gateways.min(TURNS_MAX)).map(|ahead| now_ms / length_ms + ahead);
+            assert_eq!(periods, expected.collect(), "{gateways} gateways at {now_ms}");
         }
     }
 }

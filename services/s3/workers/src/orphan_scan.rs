@@ -9,7 +9,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use client::{CommandArguments, Result, classes::s3_index::Tag};
-use s3_store::{Storage, write_intents::WriterRecord};
+use s3_store::{
+    Storage,
+    write_intents::{Writer, WriterRecord},
+};
 use telemetry::clock::boot_clock_now;
 use types::Time;
 
@@ -58,12 +61,25 @@ impl OrphanScan {
                 alive.insert(other.writer);
             }
         }
+        self.share_queues(&writers, now);
         // An idle gateway does not know of a scanner without a record.
         if !intents.is_visible_gateway() && !self.seen.is_empty() {
             intents.request_heartbeats().await?;
         }
         indexes.outboxes.take_over(indexes, announced, &alive).await?;
         Ok(report)
+    }
+
+    /// Takes turns at the queues with the gateways whose records have changed since the previous round.
+    fn share_queues(&self, writers: &[Writer], now: Time) {
+        let Storage { intents, buckets, garbage, events, .. } = &*self.storage;
+        let is_live = |other: &&Writer| self.seen.get(&other.writer).is_some_and(|(_, since)| *since == now);
+        let others = writers.iter().filter(|other| !other.record.endpoint.is_empty()).filter(is_live);
+        let earlier = others.clone().filter(|other| other.writer < intents.writer()).count() as u64;
+        let later = others.count() as u64 - earlier;
+        for queue in [garbage, events, &buckets.cleanup, &buckets.lifecycle] {
+            queue.take_turns(earlier, later);
+        }
     }
 
     /// Whether the last round saw a record that has not changed since `time`.
