@@ -3,6 +3,9 @@
 //! A round starts only when every placement group (PG) is clean, so the plan's bound is a bound on all misplaced data.
 //! Until then, the balancer only redirects backfill that waits for space.
 //!
+//! Rounds are a minute apart, but follow a change of a pool's `size` at once. The pools of a new cluster get their
+//! replicas as its hosts join, and are best balanced before users fill them.
+//!
 //! The balancer pauses while an OSD is down and in, while `pg_num` changes, below release gate 3, and under the flags
 //! `norebalance`, `nobackfill`, `norecover` and `pause`.
 //!
@@ -10,6 +13,7 @@
 //! the balancer is off.
 
 use std::{
+    collections::BTreeMap,
     convert::Infallible,
     sync::{Arc, Mutex},
     time::Duration,
@@ -120,6 +124,11 @@ impl Manager {
             tokio::select! {
                 () = platform::pause(pause) => {}
                 () = self.balancer.switched_on.notified() => pause = BUSY_PAUSE,
+                Ok(_) = self.cluster.wait_for(detect_new_size()) => {
+                    // In this pause, the OSDs report the PGs that they must now fill.
+                    pause = BUSY_PAUSE;
+                    continue;
+                }
             }
             if self.board.role() == Role::Standby {
                 continue;
@@ -209,6 +218,12 @@ impl Manager {
         };
         stream::iter(lines).map(run).buffer_unordered(COMMANDS_AT_ONCE).try_collect().await
     }
+}
+
+/// A condition on a series of maps, which holds when a pool's `size` differs from that in an earlier map.
+fn detect_new_size() -> impl FnMut(&ClusterMap) -> bool {
+    let mut sizes = BTreeMap::new();
+    move |map| map.pools.iter().any(|(id, pool)| *sizes.entry(*id).or_insert(pool.size) != pool.size)
 }
 
 /// Why no round may start on this map.

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::Value;
-use tests_daemons::{Load, TestCluster};
+use tests_daemons::{Load, TestCluster, eventually_within};
 use types::Seed;
 
 use crate::{new_host::wait_for, space::used};
@@ -94,6 +94,23 @@ async fn what_if_predicts_the_bytes_that_move() -> Result<()> {
     let durability = cluster.ika_json(&["durability"])?;
     ensure!(durability["pools"][1]["osd_failures"] == 3, "{durability}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_balancer_starts_a_round_after_a_change_of_size() -> Result<()> {
+    let cluster = TestCluster::start(1, 3).await?;
+    run(&cluster, "osd pool create grown 32 --size 2 --autoscale-mode off")?;
+    run(&cluster, "balancer on")?;
+    wait_for_json(&cluster, &["balancer", "status"], |status| status["no_optimization_needed"] == true).await?;
+    let started = || Ok::<_, anyhow::Error>(cluster.ika_json(&["balancer", "status"])?["last_optimize_started"].take());
+    let before = started()?;
+    run(&cluster, "osd pool set grown size 3")?;
+    // The next periodic round is a minute away.
+    eventually_within("a round starts", Duration::from_secs(45), async || {
+        ensure!(started()? != before);
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
