@@ -251,7 +251,10 @@ impl Daemon {
         let mut was_taken = true;
         loop {
             let sent = Instant::now();
-            let result = cluster.mds_beacon(self.beacon(cluster, false)).await;
+            let beacon = self.beacon(cluster, false);
+            // No client waits for the replacement of an MDS without volumes.
+            let interval = if beacon.volumes.is_empty() { 2 * BEACON_INTERVAL } else { BEACON_INTERVAL };
+            let result = cluster.mds_beacon(beacon).await;
             match &result {
                 Err(error) if is_fenced(error) => return error.clone(),
                 Err(error) if was_taken => tracing::warn!(%error, "the monitors did not take a beacon"),
@@ -260,7 +263,7 @@ impl Daemon {
             was_taken = result.is_ok();
             sleep_until(sent + BEACON_PAUSE).await;
             tokio::select! {
-                () = sleep_until(sent + BEACON_INTERVAL) => {}
+                () = sleep_until(sent + interval) => {}
                 () = self.news.notified() => {}
             }
         }

@@ -37,6 +37,8 @@ use crate::{
 
 /// How often the monitors hear that this manager lives, and what it knows.
 const BEACON_INTERVAL: Duration = Duration::from_secs(1);
+/// A standby sends fewer beacons, but at least three within `mon_mgr_beacon_grace`.
+const STANDBY_BEACON_INTERVAL: Duration = Duration::from_secs(3);
 /// Limits the traffic of space reports in a large cluster to about 200 kB/s.
 const REPORTED_PGS_PER_SECOND: u64 = 4000;
 /// A new leader lacks the space report for at most this long.
@@ -242,7 +244,7 @@ async fn session_key(config: &Config, cluster: &Cluster) -> Result<client::Clust
     Ok(client::ClusterKey(*key.expose()))
 }
 
-/// Sends a beacon every second, and at once when this manager becomes active, when all PGs do, or when a map moves some.
+/// Sends beacons, and one at once when this manager becomes active, when all PGs do, or when a map moves some.
 /// The active manager also sends the digest, which the dashboard shows as well.
 async fn beat(
     name: &str,
@@ -261,6 +263,7 @@ async fn beat(
     let (mut computed, mut scope) = (None, wire::DigestScope::default());
     let plain_beacon = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest: None };
     let mut rest_until = boot_clock_now();
+    let mut standby_beacons = ReportPacer::new(0);
     loop {
         let followed = mapping.as_ref().map(|mapping| mapping.map().epoch());
         let is_news = |map: &ClusterMap| is_active(map) != active || followed.is_some_and(|epoch| epoch != map.epoch);
@@ -323,6 +326,13 @@ async fn beat(
             (mapping, computed) = (None, None);
             manager.tells.end_polls();
             board.stand_by();
+            let (now, grace) = (boot_clock_now(), manager.settings().duration(ConfigOption::MgrBeaconGrace));
+            if standby_beacons.take_due(now, STANDBY_BEACON_INTERVAL.min(grace / 3), &map.epoch())
+                && send_beacon(control, plain_beacon.clone()).await
+            {
+                standby_beacons.note_delivered(now, map.epoch());
+            }
+            continue;
         }
         let has_digest = digest.is_some();
         let request = ControlRequest::ManagerBeacon { name: name.to_owned(), address, nonce, digest };

@@ -26,6 +26,8 @@ use crate::{boot_hold::BootHold, clock::Clock, home_monitor::HomeMonitor, worker
 const QUESTIONS_MAX: usize = 64;
 /// How long the monitors have for an answer; about two elections.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(5);
+/// When unchanged statistics are sent again. The manager calls a PG stale after 10 s, which leaves time for a retry.
+const STATISTICS_REPEATED_AFTER: Duration = Duration::from_secs(5);
 /// How long a boot request waits for the end of a [`BootHold`].
 const HELD_BOOT_MAX: Duration = Duration::from_secs(1);
 /// Between two questions for the keys that open tickets.
@@ -232,7 +234,7 @@ impl Monitors {
 
     /// Sends the statistics to the active manager. A large cluster omits them while they are unchanged.
     pub fn report_statistics(&self, manager: SocketAddr, report: StatisticsReport) {
-        let interval = self.interval(ClusterMap::idle_interval);
+        let interval = self.interval(ClusterMap::idle_interval).max(STATISTICS_REPEATED_AFTER);
         let (managers, reports) = (self.managers.clone(), Arc::clone(&self.reports));
         self.send_paced(&self.statistics, interval, (manager, without_noise(&report)), |_| {
             let request = ControlRequest::Statistics(Box::new(report));

@@ -23,6 +23,9 @@ use crate::{
 
 /// How often the duties run although no event has arrived, for what causes none: disks, certificates and silent hosts.
 pub(super) const FALLBACK_INTERVAL: Duration = Duration::from_secs(30);
+/// After this long without an event, all duties act as if one had arrived. A watch can miss a record that returns to its
+/// former value.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(120);
 /// How often they run if the kernel refuses the subscription.
 const POLLING_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,47 +34,53 @@ const POLLING_INTERVAL: Duration = Duration::from_millis(500);
 pub struct Duty {
     repeating: Repeating,
     changes: watch::Receiver<()>,
-    /// How long the next step waits for a change; without a limit if `None`.
-    patience: Option<Duration>,
+    /// How long the next step waits for a change.
+    patience: Duration,
+    /// The longest such wait.
+    fallback: Duration,
+    follows_change: bool,
 }
 
 impl Duty {
     pub(super) fn new(action: &str, period: Duration, changes: watch::Receiver<()>) -> Self {
-        Self { repeating: Repeating::new(action, period), changes, patience: Some(Duration::ZERO) }
+        let repeating = Repeating::new(action, period);
+        Self { repeating, changes, patience: Duration::ZERO, fallback: FALLBACK_INTERVAL, follows_change: true }
+    }
+
+    /// Omits the steps that an idle agent runs every 30 seconds, for a task whose inputs all announce their changes.
+    #[must_use]
+    pub fn only_after_changes(self) -> Self {
+        Self { fallback: Duration::MAX, ..self }
     }
 
     /// Waits until the next step is due. The first is due at once.
     pub async fn tick(&mut self) {
-        let patience = self.patience;
-        let expired = async {
-            match patience {
-                Some(patience) => platform::pause(patience).await,
-                None => std::future::pending().await,
-            }
-        };
-        if patience != Some(Duration::ZERO) {
-            tokio::select! {
-                _ = self.changes.changed() => {}
-                () = expired => {}
-            }
+        let patience = self.patience.min(self.fallback);
+        if !patience.is_zero() && timeout(patience, self.changes.changed()).await.is_ok() {
+            self.changes.mark_changed();
         }
         self.repeating.tick().await;
-        self.changes.mark_unchanged();
+        self.follows_change = self.changes.borrow_and_update().has_changed();
+    }
+
+    /// Whether the host or the monitors have announced a change since the previous step.
+    pub(super) fn follows_change(&self) -> bool {
+        self.follows_change
     }
 
     /// Records the outcome of a step, and returns its value. It logs an error that differs from the previous one.
     pub fn finish<T>(&mut self, outcome: Result<T>) -> Option<T> {
-        self.patience = outcome.is_err().then_some(Duration::ZERO);
+        self.patience = if outcome.is_err() { Duration::ZERO } else { Duration::MAX };
         self.repeating.finish(outcome)
     }
 
     /// Makes the next step due after `patience` even without a change. Call it after [`Self::finish`].
     pub fn repeat_within(&mut self, patience: Duration) {
-        self.patience = Some(patience);
+        self.patience = patience;
     }
 }
 
-/// Wakes the duties for the events of this host, and after [`FALLBACK_INTERVAL`] without one. It never returns.
+/// Wakes the duties for the events of this host, and after [`RECHECK_INTERVAL`] without one. It never returns.
 pub(super) async fn watch_host(agent: &Agent) {
     let mut repeating = Repeating::new("watch the host", POLL_INTERVAL);
     let mut events = None;
@@ -80,7 +89,7 @@ pub(super) async fn watch_host(agent: &Agent) {
         // Before the duties read anything, so that no change is missed.
         let subscribed = subscribe(&mut events, agent.directory(), agent.program());
         agent.wake_duties();
-        let waited = async { timeout(FALLBACK_INTERVAL, subscribed?.next()).await.unwrap_or(Ok(())) };
+        let waited = async { timeout(RECHECK_INTERVAL, subscribed?.next()).await.unwrap_or(Ok(())) };
         if repeating.finish(waited.await).is_none() {
             repeating.reschedule(POLLING_INTERVAL);
         }
@@ -121,7 +130,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_duty_runs_only_after_a_change_a_failure_or_its_own_deadline() {
         let changes = watch::Sender::new(());
-        let mut duty = Duty::new("test", Duration::from_secs(1), changes.subscribe());
+        let mut duty = Duty::new("test", Duration::from_secs(1), changes.subscribe()).only_after_changes();
         assert_eq!(next_step(&mut duty).await, Some(0));
         duty.finish(Ok(()));
         assert_eq!(next_step(&mut duty).await, None);
@@ -137,5 +146,20 @@ mod tests {
         assert_eq!(next_step(&mut duty).await, Some(10));
         duty.finish(Ok(()));
         assert_eq!(next_step(&mut duty).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_periodic_step_knows_that_nothing_has_changed() {
+        let changes = watch::Sender::new(());
+        let mut duty = Duty::new("test", Duration::from_secs(1), changes.subscribe());
+        duty.tick().await;
+        for (has_changed, seconds) in [(false, 30), (true, 1), (false, 30)] {
+            duty.finish(Ok(()));
+            duty.repeat_within(Duration::from_secs(60));
+            if has_changed {
+                changes.send_replace(());
+            }
+            assert_eq!((next_step(&mut duty).await, duty.follows_change()), (Some(seconds), has_changed));
+        }
     }
 }

@@ -26,10 +26,21 @@ use crate::{
     system::monitor_commands::{REPLY_TIMEOUT, query},
 };
 
-/// One attempt of a watch, including the three seconds for which the monitors delay it.
+/// How long the monitors delay the reply to a watch while nothing changes.
+const WATCH_DELAY: Duration = Duration::from_secs(3);
+/// One attempt of a watch, including that delay.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// In a large cluster, this many watches without a change share one query. The monitors count a query for 25 s.
-const QUIET_WATCHES: usize = 5;
+const QUIET_WATCHES: u32 = 5;
+
+fn watches_per_query(cluster: &Cluster) -> u32 {
+    if cluster.map().paces_reports() { QUIET_WATCHES } else { 1 }
+}
+
+/// The time after the monitors' last reply in which the agent does not ask them, because it only watches.
+pub(super) fn quiet_time(cluster: &Cluster) -> Duration {
+    WATCH_DELAY * (watches_per_query(cluster) - 1)
+}
 
 /// A connection with the key of a host's agent.
 #[derive(Debug, Clone)]
@@ -78,7 +89,7 @@ impl MonitorState {
             [HOST_REQUEST, HOST_ASSIGNMENT, ALLOWED_ROLES, DISK_REQUEST, NBD_KEY, NFS_KEY].map(|kind| kind.of(host));
         let keys: Vec<&str> = own.iter().map(|key| &**key).chain([FLOATING_ADDRESS.pattern]).collect();
         let mut digest = self.digest;
-        for _ in 0..if cluster.map().paces_reports() { QUIET_WATCHES } else { 1 } {
+        for _ in 0..watches_per_query(cluster) {
             digest = match cluster.with_timeouts(None, Some(WATCH_TIMEOUT)).watch_records(&keys, self.digest).await {
                 // A slow monitor has too little time left after the delay. The next command shows whether any replies.
                 Err(error) if error.kind == ErrorKind::Retry => self.digest.wrapping_add(1),
@@ -170,25 +181,28 @@ fn has_identity(folder: &Folder) -> bool {
 
 /// Stores and commits the pending keys of the host. It never returns.
 pub(super) async fn follow_pending_keys(agent: &Agent) {
-    let mut duty = agent.duty("check for a pending key", SYNC_INTERVAL);
+    let mut duty = agent.duty("check for a pending key", SYNC_INTERVAL).only_after_changes();
     loop {
         duty.tick().await;
+        // Returns whether a key may still be pending.
         let once = async {
             let folder = Folder::snapshot(agent.directory())?;
-            let Some(cluster) = agent.cluster().filter(|_| has_host_key(&folder)) else { return Ok(()) };
+            let Some(cluster) = agent.cluster().filter(|_| has_host_key(&folder)) else { return Ok(false) };
             match query::<PendingKey>(&cluster, "auth own-pending-key", &[]).await {
                 // Monitors of earlier releases do not know the command.
-                Err(error) if has_kind(&error, ErrorKind::Invalid) => return Ok(()),
-                Ok(pending) if pending.key.is_none() => return Ok(()),
+                Err(error) if has_kind(&error, ErrorKind::Invalid) => return Ok(false),
+                Ok(pending) if pending.key.is_none() => return Ok(false),
                 pending => drop(pending?),
             }
             let config = Config { name: host_entity(&folder), ..folder.config() };
             match timeout(FALLBACK_INTERVAL, config.follow_pending_keys()).await {
                 Ok(Err(error)) => Err(anyhow::Error::new(error)),
-                Err(_) => Ok(()),
+                Err(_) => Ok(true),
             }
         };
-        duty.finish(once.await);
+        if duty.finish(once.await) == Some(true) {
+            duty.repeat_within(Duration::ZERO);
+        }
     }
 }
 

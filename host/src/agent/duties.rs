@@ -19,7 +19,7 @@ use super::{
     backups::back_up_monitors,
     certificates::CertificateLoader,
     changes::{Duty, watch_host},
-    connection::{follow_monitors, follow_pending_keys},
+    connection::{follow_monitors, follow_pending_keys, quiet_time},
     disk_monitors::keep_disk_monitors,
     failover::hold_floating_address,
     inventory::{Verdicts, follow_smart_data},
@@ -130,7 +130,8 @@ impl Agent {
     }
 
     pub(super) fn time_without_monitors(&self) -> Duration {
-        boot_clock_now().since(*self.synchronized.borrow())
+        let unasked = self.cluster().as_ref().map(quiet_time).unwrap_or_default();
+        boot_clock_now().since(*self.synchronized.borrow()).saturating_sub(unasked)
     }
 
     /// Runs the agent until `shutdown` completes. A managed host then gives up the floating address and, without

@@ -74,7 +74,7 @@ impl Silences {
 
 /// Assigns the roles after each change, while a monitor of this host leads. It never returns.
 pub(super) async fn assign_roles_while_leading(agent: &Agent) {
-    let mut duty = agent.duty("assign roles", SYNC_INTERVAL);
+    let mut duty = agent.duty("assign roles", SYNC_INTERVAL).only_after_changes();
     let (mut connection, mut silences, mut seen) = (None, Silences::default(), None);
     loop {
         tokio::select! {
@@ -97,7 +97,7 @@ pub(super) async fn assign_roles_while_leading(agent: &Agent) {
             let leader = query::<QuorumStatus>(&cluster, "quorum_status", &[]).await?.quorum_leader_name;
             let leads = folder.all_monitors().any(|(name, _)| leader.as_deref() == Some(name));
             seen = if leads { Some(watch_hosts(&cluster, 0).await?) } else { None };
-            let patience = if leads { assign_roles(&cluster, &mut silences).await? } else { None };
+            let patience = if leads { Some(assign_roles(&cluster, &mut silences).await?) } else { None };
             connection = Some(cluster);
             anyhow::Ok(patience)
         };
@@ -122,8 +122,8 @@ async fn wait_for_any_host(leading: Option<(&Cluster, u64)>) {
     }
 }
 
-/// Returns how soon the silence of a host that serves clients must be noticed, if there is such a host.
-async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Option<Duration>> {
+/// Returns how soon the silence of a host must be noticed, which is sooner if it serves clients.
+async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Duration> {
     let mut hosts = list_hosts(cluster).await?;
     cluster.refresh_map().await?;
     let stored: Vec<Assignment> = hosts.iter().map(|host| host.assignment.clone()).collect();
@@ -160,7 +160,8 @@ async fn assign_roles(cluster: &Cluster, silences: &mut Silences) -> Result<Opti
     set_device_classes(cluster, &hosts).await?;
     // Neither failure may hold up the other step.
     change_monitors(cluster, &hosts).await.and(publish_summary(cluster, &hosts, &silences).await)?;
-    Ok(hosts.iter().any(|host| host.status.failover.is_serving()).then_some(SERVING_REPORT_INTERVAL))
+    let has_serving = hosts.iter().any(|host| host.status.failover.is_serving());
+    Ok(if has_serving { SERVING_REPORT_INTERVAL } else { FALLBACK_INTERVAL })
 }
 
 /// The type of the CRUSH buckets among which the roles are spread. A goal above the host needs a quorum

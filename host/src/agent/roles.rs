@@ -80,8 +80,11 @@ pub(super) async fn synchronize(
     let mut applying = Repeating::new("apply the host's roles", SYNC_INTERVAL);
     let mut reported: Option<(HostStatus, Time)> = None;
     let (data, mut revocations) = (agent.directory(), 0);
+    let mut last_applied: Option<Request> = None;
     loop {
         duty.tick().await;
+        // Without a change, only the status can be out of date.
+        let unchanged = last_applied.take().filter(|_| !duty.follows_change());
         // Returns the time until the next step, if one is due without a change.
         let once = async {
             let Some(cluster) = agent.cluster() else { return Ok(None) };
@@ -94,7 +97,11 @@ pub(super) async fn synchronize(
             // The first call starts the reports with which health names a host whose clock is wrong.
             let clock = cluster.clock().await?;
             let host = folder.host_name();
-            let request: Request = cluster.record(HOST_REQUEST.of(host)).get().await?.unwrap_or_default();
+            let is_applied = unchanged.is_some();
+            let request: Request = match unchanged {
+                Some(request) => request,
+                None => cluster.record(HOST_REQUEST.of(host)).get().await?.unwrap_or_default(),
+            };
             if is_leaving_maintenance(&folder) {
                 if state != HostState::Maintenance {
                     std::fs::remove_file(data.join(LEAVING_MAINTENANCE)).context("finish leaving maintenance")?;
@@ -113,7 +120,7 @@ pub(super) async fn synchronize(
                 apply(&folder, agent.program(), &cluster, &request).await?;
                 replace_revoked_keys(data, &cluster, &mut revocations).await
             };
-            let applied = applying.finish(applied.await);
+            let applied = if is_applied { Some(()) } else { applying.finish(applied.await) };
             let folder = Folder::snapshot(data)?;
             let now_ms = clock.now().now_ms();
             let mut status = status(&folder, agent, request.number, &failover.borrow(), &verdicts.borrow(), now_ms)?;
@@ -126,6 +133,7 @@ pub(super) async fn synchronize(
                 let interval = if status.reports_hourly { Duration::from_hours(1) } else { interval };
                 reported = Some((status, boot_clock_now() + interval));
             }
+            last_applied = applied.map(|()| request.clone());
             let due = applied.and(reported.as_ref()).map(|(_, due)| due.since(boot_clock_now()));
             anyhow::Ok(Some(due.unwrap_or_default()))
         };

@@ -94,7 +94,7 @@ pub async fn serve_disk_requests_with(host_agent: &hosts::Agent) -> Infallible {
         stored_ms: 0,
         commands: JoinSet::new(),
     };
-    let mut duty = host_agent.duty("check for disk requests", POLL_INTERVAL);
+    let mut duty = host_agent.duty("check for disk requests", POLL_INTERVAL).only_after_changes();
     loop {
         duty.tick().await;
         let once = async {

@@ -91,11 +91,11 @@ pub struct RecordWatch {
 }
 
 impl RecordWatch {
-    /// Changes with the readable records, the map, and the sender's pending key.
+    /// Changes with the readable records, the sender's pending key, and the map, unless only PGs have moved in it.
     pub fn digest(&mut self, state: &State, sender: &EntityName, patterns: &[String]) -> Result<u64> {
         let hash = |records: &BTreeMap<&String, &Bytes>| {
             let mut hasher = DefaultHasher::new();
-            (records, state.epoch(), state.keys().contains_key(&pending_state_key(sender))).hash(&mut hasher);
+            (records, state.notable_epoch(), state.keys().contains_key(&pending_state_key(sender))).hash(&mut hasher);
             hasher.finish()
         };
         let mut records = matching(state, patterns)?;

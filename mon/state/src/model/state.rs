@@ -17,7 +17,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use map::{ClusterMap, MapFollower, MapHistory, PublishedMap};
+use map::{Change, ClusterMap, MapFollower, MapHistory, PublishedMap};
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Error, Result, limits};
 use wire::{CommandAnswer, CommandId, MapShare};
@@ -127,11 +127,28 @@ pub struct State {
     /// Encoded increments by epoch.
     increments: VecDeque<(Epoch, Bytes)>,
     increments_bytes: usize,
+    /// How many of the newest epochs are known to hold only routine changes. A snapshot does not store it.
+    routine_epochs: u32,
     /// Replaces [`INCREMENTS_KEPT_MIN`] and [`INCREMENTS_KEPT_MAX`] in simulations.
     increments_kept: Option<(usize, usize)>,
     keys: BTreeMap<String, Bytes>,
     keys_bytes: usize,
     log: VecDeque<LogLine>,
+}
+
+/// Whether a change is one of the many that peering, the balancer and new clients cause.
+fn is_routine(change: &Change) -> bool {
+    matches!(
+        change,
+        Change::OsdUpThru { .. }
+            | Change::PgUpmap(..)
+            | Change::PgUpmapItems(..)
+            | Change::PgUpmapPrimary(..)
+            | Change::PgTemp(..)
+            | Change::PrimaryTemp(..)
+            | Change::PgCreated(_)
+            | Change::ClientNext(_)
+    )
 }
 
 #[derive(Serialize, Deserialize)]
@@ -165,6 +182,11 @@ impl State {
     /// The published map's epoch; zero before the cluster was founded.
     pub fn epoch(&self) -> Epoch {
         self.map.as_ref().map_or(Epoch::ZERO, |map| map.epoch())
+    }
+
+    /// The newest epoch that may concern the hosts' agents. Later ones have only moved PGs or recorded their peering.
+    pub(crate) fn notable_epoch(&self) -> Epoch {
+        Epoch(self.epoch().0 - self.routine_epochs)
     }
 
     /// How many entries took effect.
@@ -249,6 +271,8 @@ impl State {
                     .apply(map, increment.clone())
                     .map_err(|error| Error::internal(format!("apply entry {}: {}", entry.sequence, error.message)))?;
                 self.map = Some(next);
+                self.routine_epochs =
+                    if increment.changes.iter().all(is_routine) { self.routine_epochs + 1 } else { 0 };
                 let bytes = map::encode_increment(increment);
                 self.increments_bytes += bytes.len();
                 self.increments.push_back((increment.epoch, bytes));
@@ -334,7 +358,7 @@ impl State {
         (key, value): (String, Option<Bytes>),
         line: LogLine,
     ) -> Self {
-        self.map = Some(map);
+        (self.map, self.routine_epochs) = (Some(map), 0);
         self.sequence += 1;
         self.time_ms = self.time_ms.max(line.time_ms);
         self.increments_bytes = steps.iter().map(|(_, bytes)| bytes.len()).sum();

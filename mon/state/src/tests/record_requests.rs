@@ -1,12 +1,12 @@
 //! Swaps, lists and watches of records.
 
 use bytes::Bytes;
-use types::EntityName;
+use types::{EntityName, OsdId};
 use wire::{ControlMessage, ControlReply, ControlRequest, MessageReply, RecordRequest};
 
 use super::{
     host_roles::allowed,
-    rig::{Rig, admin},
+    rig::{Rig, admin, boot},
 };
 use crate::RecordWatch;
 
@@ -59,6 +59,10 @@ fn a_swap_whose_reply_was_lost_takes_effect_once() {
 fn a_digest_changes_with_the_watched_records_the_map_and_the_pending_key() {
     let mut rig = Rig::new();
     allowed(&mut rig, &admin(), "auth enroll client.host.a a");
+    for osd in 0..3 {
+        rig.ask(EntityName::osd(OsdId(osd)), boot(osd, "a", 1, osd.into(), 1 << 40));
+    }
+    allowed(&mut rig, &admin(), "osd pool create watched 1");
     let (host, patterns): (EntityName, _) = ("client.host.a".parse().unwrap(), ["host/a/request".to_owned()]);
     let mut watch = RecordWatch::default();
     for (line, changes) in [
@@ -67,6 +71,8 @@ fn a_digest_changes_with_the_watched_records_the_map_and_the_pending_key() {
         ("config-key set host/a/request 1", true),
         ("config-key rm host/a/request", true),
         ("osd set noout", true),
+        ("osd pg-temp 1.0 2 1 0", false),
+        ("osd unset noout", true),
         ("auth get-or-create-pending client.host.a", true),
     ] {
         let before = watch.digest(&rig.states[0], &host, &patterns).unwrap();
@@ -89,6 +95,6 @@ fn each_osd_makes_room_for_its_own_records() {
     rig.store_all((0..missing).map(|number| format!("filler/{number}")), "");
     let refusal = rig.command("config-key set one 1");
     assert!(matches!(refusal, ControlReply::Failed(error) if error.message.contains("limit of 10000 keys")));
-    rig.ask(EntityName::osd(types::OsdId(0)), super::rig::boot(0, "a", 1, 0, 1 << 40));
+    rig.ask(EntityName::osd(OsdId(0)), boot(0, "a", 1, 0, 1 << 40));
     allowed(&mut rig, &admin(), "auth enroll osd.0 a");
 }
