@@ -71,8 +71,8 @@ impl Cluster {
         Ok(all)
     }
 
-    /// Returns a digest of the matching records, the map's epoch and the caller's pending key. While it equals `seen`,
-    /// the call takes a few seconds. With older monitors, every write changes the digest.
+    /// Returns a digest of the matching records, the map and the caller's pending key. Epochs that only move PGs do not
+    /// count. While it equals `seen`, the call takes a few seconds. With older monitors, every write changes the digest.
     #[doc(hidden)]
     pub async fn watch_records(&self, patterns: &[&str], seen: u64) -> Result<u64> {
         let request = RecordRequest::Watch { patterns: owned(patterns), seen, wait: WATCH_WAIT };

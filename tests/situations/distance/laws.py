@@ -48,7 +48,7 @@ ROUND_TRIPS = {
 }
 # The most bytes that all hosts send for each byte of an object.
 BYTES = {"put_large": 3.2, "get_large": 0.05, "copy_large": 3.2}
-IDLE_BYTES_PER_SECOND = 10_000
+IDLE_BYTES_PER_SECOND = 8_000
 # The most bytes between two rooms for each byte of an object, by the room of the primaries, client and operation.
 ROOM_BYTES = {
     "far": {
