@@ -58,10 +58,9 @@ impl Completions {
         self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).push_back(completion);
     }
 
-    /// Takes all that ended, in order.
-    pub fn take(&self) -> VecDeque<Completion> {
-        // The queue keeps its memory, or it would grow step by step again on the store's threads.
-        self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner).drain(..).collect()
+    /// Moves all that ended to the end of `taken`, in order. Both queues keep their memory.
+    pub fn take(&self, taken: &mut VecDeque<Completion>) {
+        taken.append(&mut self.shared.ended.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
     /// Whether nothing ended since the last `take`.

@@ -82,7 +82,9 @@ mod tests {
             }
             postponed.submit(&MemoryStore::new(), &completions, Then::Wait);
             assert!(pin!(completions.arrived()).poll(&mut Context::from_waker(Waker::noop())).is_ready());
-            let heard = completions.take().into_iter().map(|completion| match completion {
+            let mut taken = std::collections::VecDeque::new();
+            completions.take(&mut taken);
+            let heard = taken.into_iter().map(|completion| match completion {
                 Completion::Commit { whose: Some((_, ticket)), result: Ok(()) } => ticket,
                 other => panic!("{other:?}"),
             });

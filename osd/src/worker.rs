@@ -118,9 +118,9 @@ impl Worker {
 
     async fn run_loop(&mut self, mut inbox: mpsc::Receiver<WorkerEvent>, mut shutdown: Boxed<'_, ()>) -> Result<()> {
         let completions = self.completions.clone();
-        let mut events = Vec::with_capacity(EVENTS_PER_TURN);
+        let (mut events, mut completed) = (Vec::with_capacity(EVENTS_PER_TURN), VecDeque::new());
         self.carry_out(boot_clock_now())?;
-        self.turn(&mut events)?;
+        self.turn(&mut events, &mut completed)?;
         // Set anew only when it would ring too late: events come much faster than deadlines, and a ring that is early does nothing.
         let mut alarm = std::pin::pin!(tokio::time::sleep_until(instant_of(boot_clock_now()).into()));
         let mut alarm_at = None;
@@ -144,17 +144,17 @@ impl Worker {
                 count = inbox.recv_many(&mut events, EVENTS_PER_TURN) => ensure!(count > 0, "the worker's queue closed"),
                 () = &mut alarm => alarm_at = None,
             }
-            self.turn(&mut events)?;
+            self.turn(&mut events, &mut completed)?;
         }
     }
 
     /// Hears these events and what has ended, and answers the reads that follow from them.
-    fn turn(&mut self, events: &mut Vec<WorkerEvent>) -> Result<()> {
-        let completions = self.completions.take();
+    fn turn(&mut self, events: &mut Vec<WorkerEvent>, ended: &mut VecDeque<Completion>) -> Result<()> {
+        self.completions.take(ended);
         // Later than all of them came: a lease that holds at this time held while each read of the turn was open.
         let now = boot_clock_now();
         events.drain(..).try_for_each(|event| self.hear(now, event))?;
-        completions.into_iter().try_for_each(|completion| self.hear_completion(now, completion))?;
+        ended.drain(..).try_for_each(|completion| self.hear_completion(now, completion))?;
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
             if let Some(wait) = self.cpu_wait.take(now) {
                 self.give(now, Event::CpuWait(wait))?;

@@ -182,21 +182,28 @@ impl Hash for ObjectId {
 }
 
 impl Ord for ObjectId {
+    // The pool and the hash decide all steps of a search but the last, so that part is inlined.
+    #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
-        let by_name =
-            || if Arc::ptr_eq(&self.name, &other.name) { Ordering::Equal } else { self.name.cmp(&other.name) };
         self.pool
             .cmp(&other.pool)
             .then_with(|| compare_reversed(self.hash, other.hash))
-            .then_with(by_name)
-            .then_with(|| self.snapshot.cmp(&other.snapshot))
-            .then_with(|| self.generation.cmp(&other.generation))
-            .then_with(|| self.shard.cmp(&other.shard))
+            .then_with(|| compare_within_hash(self, other))
     }
+}
+
+#[inline(never)]
+fn compare_within_hash(left: &ObjectId, right: &ObjectId) -> Ordering {
+    let by_name = if Arc::ptr_eq(&left.name, &right.name) { Ordering::Equal } else { left.name.cmp(&right.name) };
+    by_name
+        .then_with(|| left.snapshot.cmp(&right.snapshot))
+        .then_with(|| left.generation.cmp(&right.generation))
+        .then_with(|| left.shard.cmp(&right.shard))
 }
 
 /// Compares numbers with their bits in reverse order: the lowest bit in which they differ decides. This is the order of
 /// objects, and maps ask for it at every step; most processors have no instruction that reverses bits.
+#[inline]
 fn compare_reversed(left: u32, right: u32) -> Ordering {
     let differing = left ^ right;
     let lowest = differing & differing.wrapping_neg();

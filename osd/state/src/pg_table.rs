@@ -4,18 +4,21 @@
 //! not know: which PGs the map assigns to the OSD, and what their actions mean.
 //!
 //! Invariants
-//! 1. A PG is kept under its own id.
+//! 1. A PG is kept under its own id, and `ids` has exactly those ids.
 //! 2. The timers are exactly the deadlines of the entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use osd_pg::{AfterCommit, Background, Pg, Ticket};
+use rustc_hash::FxHashMap;
 use types::{Epoch, PgId, ShardId, ShardedPgId, Time};
 
 /// The PGs of one OSD.
 #[derive(Debug, Default)]
 pub(crate) struct PgTable {
-    entries: BTreeMap<ShardedPgId, Entry>,
+    /// Each event looks its PG up several times, so this is a hash table.
+    entries: FxHashMap<ShardedPgId, Box<Entry>>,
+    ids: BTreeSet<ShardedPgId>,
     timers: BTreeSet<(Time, ShardedPgId)>,
     /// The primaries that are not active yet.
     peering: BTreeSet<ShardedPgId>,
@@ -54,11 +57,11 @@ impl PgTable {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &Pg> {
-        self.entries.values().map(|entry| &entry.pg)
+        self.ids.iter().map(|id| &self.entries[id].pg)
     }
 
     pub fn ids(&self) -> impl Iterator<Item = ShardedPgId> {
-        self.entries.keys().copied()
+        self.ids.iter().copied()
     }
 
     /// The PGs that have not received the map of this epoch.
@@ -69,7 +72,9 @@ impl PgTable {
     /// This OSD's replica of a PG, or its shards.
     pub fn shards_of(&self, pg: PgId) -> impl Iterator<Item = &Pg> {
         let last = ShardedPgId { pg, shard: ShardId(i8::MAX) };
-        self.entries.range(ShardedPgId::from(pg)..=last).map(|(_, entry)| &entry.pg)
+        let replica = self.get(pg.into());
+        let shards = replica.is_none().then(|| self.ids.range(ShardedPgId::from(pg)..=last)).into_iter().flatten();
+        replica.into_iter().chain(shards.map(|id| &self.entries[id].pg))
     }
 
     /// The replica or shard that is the PG's primary, if it is on this OSD.
@@ -83,12 +88,14 @@ impl PgTable {
     }
 
     pub fn insert(&mut self, pg: Pg) {
-        self.entries.insert(pg.sharded_id(), Entry { pg, deadline: None, after_commit: BTreeMap::new() });
+        self.ids.insert(pg.sharded_id());
+        self.entries.insert(pg.sharded_id(), Box::new(Entry { pg, deadline: None, after_commit: BTreeMap::new() }));
     }
 
     /// Returns the PG, and whether it was the last primary here that was peering.
     pub fn remove(&mut self, id: ShardedPgId) -> Option<(Pg, bool)> {
-        let Entry { pg, deadline, .. } = self.entries.remove(&id)?;
+        let Entry { pg, deadline, .. } = *self.entries.remove(&id)?;
+        self.ids.remove(&id);
         self.recovered_by_removed += pg.recovered_bytes();
         if let Some(at) = deadline {
             self.timers.remove(&(at, id));
@@ -143,7 +150,8 @@ impl PgTable {
     }
 
     pub fn assert_invariants(&self) {
-        for (id, entry) in &self.entries {
+        assert_eq!(self.ids.len(), self.entries.len(), "each PG has its id in the order");
+        for (id, entry) in self.ids.iter().map(|id| (id, &self.entries[id])) {
             assert_eq!(*id, entry.pg.sharded_id(), "a PG is kept under its own id");
             assert!(entry.deadline.is_none_or(|at| self.timers.contains(&(at, *id))), "a deadline has a timer");
         }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 use bytes::Bytes;
 use types::{Error, Result};
 
-use super::stream::{Decoder, Encoder, WireType};
+use super::stream::{Decoder, Encoder, WireType, invalid};
 
 /// A value that can be written under a tag, default or not: an element of a list, or a field that is there.
 pub(super) trait Element: Sized {
@@ -30,23 +30,30 @@ pub(super) trait Record: Sized {
 }
 
 /// What a field became, or why the record cannot be.
+#[inline]
 pub(super) fn finish<T: Field>(slot: Option<T>, name: &str) -> Result<T> {
     match slot.or_else(T::absent) {
         Some(value) => Ok(value),
-        None => Err(Error::invalid(format!("{name} is missing"))),
+        None => Err(invalid(format_args!("{name} is missing"))),
     }
+}
+
+#[cold]
+fn too_large(value: u64, type_name: &str) -> Error {
+    Error::invalid(format!("{value} does not fit {type_name}"))
 }
 
 macro_rules! integers {
     ($($type:ty),*) => {$(
         impl Element for $type {
+            #[inline]
             fn put_one(&self, tag: u32, out: &mut Encoder) {
                 out.integer(tag, u64::from(*self));
             }
+            #[inline]
             fn take_one(wire: WireType, input: &mut Decoder<'_>) -> Result<Self> {
                 let value = input.integer(wire)?;
-                Self::try_from(value)
-                    .map_err(|_| Error::invalid(format!("{value} does not fit {}", stringify!($type))))
+                Self::try_from(value).map_err(|_| too_large(value, stringify!($type)))
             }
         }
         impl Field for $type {
@@ -455,6 +462,7 @@ macro_rules! newtype {
             fn put_one(&self, tag: u32, out: &mut $crate::encoding::stream::Encoder) {
                 self.0.put_one(tag, out);
             }
+            #[inline]
             fn take_one(
                 wire: $crate::encoding::stream::WireType,
                 input: &mut $crate::encoding::stream::Decoder<'_>,

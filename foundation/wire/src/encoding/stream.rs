@@ -3,7 +3,7 @@
 //! Nearly all keys, lengths and numbers have one byte, and a replicated write has some two hundred of them: what handles one byte
 //! is inlined where it is used, all else stays in functions of its own.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use types::{Error, ObjectName, Result};
@@ -19,44 +19,36 @@ pub(super) const BULK_BYTES_MIN: usize = 1024;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WireType {
     /// Seven bits per byte, least significant first.
-    Varint,
+    Varint = 0,
     /// Eight bytes. Not written today; skipped.
-    Fixed64,
+    Fixed64 = 1,
     /// A length and so many bytes.
-    Delimited,
+    Delimited = 2,
     /// A length; the bytes stand in the payload.
-    Payload,
+    Payload = 3,
     /// Four bytes, little-endian.
-    Fixed32,
+    Fixed32 = 5,
 }
 
 impl WireType {
-    fn number(self) -> u64 {
-        match self {
-            Self::Varint => 0,
-            Self::Fixed64 => 1,
-            Self::Delimited => 2,
-            Self::Payload => 3,
-            Self::Fixed32 => 5,
+    #[inline]
+    fn from_number(number: u64) -> Option<Self> {
+        match number {
+            0 => Some(Self::Varint),
+            1 => Some(Self::Fixed64),
+            2 => Some(Self::Delimited),
+            3 => Some(Self::Payload),
+            5 => Some(Self::Fixed32),
+            _ => None,
         }
     }
+}
 
-    #[inline]
-    fn from_number(number: u64) -> Result<Self> {
-        Ok(match number {
-            0 => Self::Varint,
-            1 => Self::Fixed64,
-            2 => Self::Delimited,
-            3 => Self::Payload,
-            5 => Self::Fixed32,
-            other => return Err(Self::unknown(other)),
-        })
-    }
-
-    #[cold]
-    fn unknown(number: u64) -> Error {
-        Error::invalid(format!("wire type {number} is unknown"))
-    }
+/// The error for invalid input. The text is formatted here, so that the code for valid input stays small enough to inline.
+#[cold]
+#[inline(never)]
+pub(super) fn invalid(problem: fmt::Arguments<'_>) -> Error {
+    Error::invalid(problem.to_string())
 }
 
 /// A varint's bytes and how many of them count.
@@ -125,16 +117,27 @@ impl Encoder {
         self.body.push(value.to_le_bytes()[0]);
     }
 
+    /// A key, and the number or length behind it.
+    #[inline]
+    fn key_and_varint(&mut self, tag: u32, wire: WireType, value: u64) {
+        let key = u64::from(tag) << 3 | wire as u64;
+        if key | value < 0x80 {
+            self.body.extend_from_slice(&[key.to_le_bytes()[0], value.to_le_bytes()[0]]);
+        } else {
+            self.key(tag, wire);
+            self.varint(value);
+        }
+    }
+
     #[inline]
     fn key(&mut self, tag: u32, wire: WireType) {
-        self.varint(u64::from(tag) << 3 | wire.number());
+        self.varint(u64::from(tag) << 3 | wire as u64);
     }
 
     /// A number.
     #[inline]
     pub(super) fn integer(&mut self, tag: u32, value: u64) {
-        self.key(tag, WireType::Varint);
-        self.varint(value);
+        self.key_and_varint(tag, WireType::Varint, value);
     }
 
     /// A number that is evenly spread over its range, as hashes and checksums are.
@@ -145,8 +148,7 @@ impl Encoder {
 
     /// Bytes in the body.
     pub(super) fn delimited(&mut self, tag: u32, bytes: &[u8]) {
-        self.key(tag, WireType::Delimited);
-        self.varint(bytes.len() as u64);
+        self.key_and_varint(tag, WireType::Delimited, bytes.len() as u64);
         self.body.extend_from_slice(bytes);
     }
 
@@ -164,17 +166,20 @@ impl Encoder {
 
     /// A record within the record. Its length is known only behind it; most are short, so one byte is left free
     /// and the record moves up when that is too few.
+    #[inline]
     pub(super) fn nested(&mut self, tag: u32, write: impl FnOnce(&mut Self)) {
-        self.key(tag, WireType::Delimited);
-        let length_at = self.body.len();
-        self.body.push(0);
+        self.key_and_varint(tag, WireType::Delimited, 0);
+        let begin = self.body.len();
         write(self);
-        let begin = length_at + 1;
-        let end = self.body.len();
-        if let Ok(short @ ..0x80) = u8::try_from(end - begin) {
-            self.body[length_at] = short;
-            return;
+        match u8::try_from(self.body.len() - begin) {
+            Ok(short @ ..0x80) => self.body[begin - 1] = short,
+            _ => self.insert_long_length(begin),
         }
+    }
+
+    #[inline(never)]
+    fn insert_long_length(&mut self, begin: usize) {
+        let (length_at, end) = (begin - 1, self.body.len());
         let (bytes, length) = varint_bytes((end - begin) as u64);
         self.body.resize(end + length - 1, 0);
         self.body.copy_within(begin..end, begin + length - 1);
@@ -239,6 +244,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    #[inline(never)]
     fn long_varint(&mut self) -> Result<u64> {
         let mut value = 0u64;
         for (index, &byte) in self.input.iter().enumerate().take(10) {
@@ -251,7 +257,7 @@ impl<'a> Decoder<'a> {
                 return Ok(value);
             }
         }
-        Err(Error::invalid("a number ends too early or has more than 64 bits"))
+        Err(invalid(format_args!("a number ends too early or has more than 64 bits")))
     }
 
     #[inline]
@@ -260,14 +266,24 @@ impl<'a> Decoder<'a> {
     }
 
     /// The next field's tag and layout; `None` at the end.
-    #[inline]
+    #[inline(always)]
     pub(super) fn next_key(&mut self) -> Result<Option<(u32, WireType)>> {
-        if self.input.is_empty() {
-            return Ok(None);
+        match self.input {
+            [] => Ok(None),
+            [key @ ..0x80, rest @ ..] if let Some(wire) = WireType::from_number(u64::from(key & 7)) => {
+                self.input = rest;
+                Ok(Some((u32::from(key >> 3), wire)))
+            }
+            _ => self.unusual_key().map(Some),
         }
+    }
+
+    #[inline(never)]
+    fn unusual_key(&mut self) -> Result<(u32, WireType)> {
         let key = self.varint()?;
         let tag = u32::try_from(key >> 3).map_err(|_| Error::invalid("a field's tag exceeds 32 bits"))?;
-        Ok(Some((tag, WireType::from_number(key & 7)?)))
+        let wire = WireType::from_number(key & 7);
+        Ok((tag, wire.ok_or_else(|| invalid(format_args!("wire type {} is unknown", key & 7)))?))
     }
 
     #[inline]
@@ -295,6 +311,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Bytes in the body.
+    #[inline]
     pub(super) fn delimited(&mut self, wire: WireType) -> Result<&'a [u8]> {
         Self::expect(wire, WireType::Delimited)?;
         let length = self.length()?;
@@ -330,16 +347,18 @@ impl<'a> Decoder<'a> {
     }
 
     /// A record within the record.
+    #[inline]
     pub(super) fn nested<T>(&mut self, wire: WireType, read: impl FnOnce(&mut Decoder<'_>) -> Result<T>) -> Result<T> {
         let input = self.delimited(wire)?;
         let depth = self.depth + 1;
         if depth > DEPTH_MAX {
-            return Err(Error::invalid(format!("records are nested deeper than {DEPTH_MAX}")));
+            return Err(invalid(format_args!("records are nested deeper than {DEPTH_MAX}")));
         }
         read(&mut Decoder { input, shared: &mut *self.shared, depth })
     }
 
     /// Passes over a field that this reader does not know.
+    #[cold]
     pub(super) fn skip(&mut self, wire: WireType) -> Result<()> {
         match wire {
             WireType::Varint => self.varint().map(drop),
