@@ -87,6 +87,8 @@ pub(crate) fn plan_boot(
     memory.flapping.note_boot(now, boot.osd, known.as_ref().is_some_and(map::OsdState::is_in));
     memory.rejoined.extend(known.filter(|osd| osd.up_from > Epoch::ZERO).map(|_| (boot.osd, now)));
     memory.down_since.remove(&boot.osd);
+    // Reports that arrived while the OSD was being marked down concern the time before this boot.
+    memory.failures.remove(&boot.osd);
     Ok(BootOutcome::Up)
 }
 

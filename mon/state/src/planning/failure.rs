@@ -151,7 +151,8 @@ fn plan_reported(now: Time, settings: &Settings, memory: &mut Memory, draft: &mu
     while let Some(target) = live.iter().copied().max_by_key(|osd| weakness(memory, *osd)) {
         live.remove(&target);
         let Some((dead, why)) = judge(now, settings, memory, draft.map(), target) else { continue };
-        plan_failed(now, memory, draft, target, dead, &format!("{why}, although it still reaches the monitors"))?;
+        let why = format!("{why}, although the monitors have heard from it recently");
+        plan_failed(now, memory, draft, target, dead, &why)?;
     }
     Ok(())
 }

@@ -213,6 +213,23 @@ fn the_hold_down_grows_and_ends_with_a_restart_or_a_quiet_time() {
 }
 
 #[test]
+fn reports_that_arrive_while_an_osd_is_marked_down_do_not_count_after_its_boot() {
+    let mut cluster = Cluster::new();
+    let (target, evidence) = (OsdId(0), FailureEvidence::Silent(20 * SECOND));
+    cluster.rig.held = true;
+    for reporter in (1..OSDS).chain(1..OSDS).map(OsdId) {
+        let failure = OsdFailure { reporter, target, nonce: BootNonce(1), evidence };
+        cluster.rig.send(EntityName::osd(reporter), ControlRequest::Failure(failure));
+    }
+    cluster.rig.held = false;
+    cluster.rig.agree();
+    assert!(!cluster.rig.map().is_up(target));
+    assert!(cluster.boots(0, 1));
+    cluster.pass(5);
+    assert!(cluster.rig.map().is_up(target));
+}
+
+#[test]
 fn restarts_and_the_operator_earn_no_hold_down() {
     let mut cluster = Cluster::new();
     for nonce in 2..8 {
