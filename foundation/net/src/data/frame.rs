@@ -19,7 +19,7 @@ pub(super) const KIND_PART: u16 = 0xff04;
 
 /// The sender wants a receipt for this frame.
 pub(super) const FLAG_RECEIPT: u16 = 1;
-/// The payload follows in frames of [`KIND_PART`]. Only a peer that has reported a slow link gets such a frame.
+/// The payload follows in frames of [`KIND_PART`]. Only a peer that has reported a slow or distant link gets such a frame.
 pub(super) const FLAG_PARTS: u16 = 2;
 
 /// A frame's header.

@@ -35,7 +35,7 @@ use super::{
     offload::Offload,
     parts::{Flow, PART_BYTES, Parts, passing},
     receiver::OWN_BUFFER_BYTES_MIN,
-    slow_link::{NOTICE_DELAYED, NOTICE_SLOW},
+    slow_link::{DISTANT_ROUND_TRIP, NOTICE_DELAYED, NOTICE_DISTANT, NOTICE_SLOW, Transfers},
     stream::WriteStream,
 };
 
@@ -199,6 +199,8 @@ struct Queue {
     delayed_at: Option<Instant>,
     /// Until when the link towards the peer counts as slow.
     slow_until: Option<Instant>,
+    /// Present once the peer has said that it is distant.
+    distant: Option<Transfers>,
     state: State,
 }
 
@@ -285,6 +287,9 @@ impl Outgoing {
         if notices & NOTICE_SLOW != 0 {
             queue.slow_until = Some(now + SLOW_FOR);
         }
+        if notices & NOTICE_DISTANT != 0 {
+            queue.distant.get_or_insert_default();
+        }
     }
 
     /// The peer has read the frames up to this one.
@@ -344,6 +349,10 @@ impl Outgoing {
             return Err(SendError::Full);
         }
         queue.bytes[entry.class.index()] += entry.bytes;
+        if let Some(transfers) = queue.distant.as_mut().filter(|_| entry.is_large()) {
+            let until = transfers.note_payload(Instant::now());
+            queue.slow_until = queue.slow_until.max(until);
+        }
         let is_urgent = priority == Priority::Heartbeat || priority == Priority::Lease && queue.slow_until.is_some();
         let list = if is_urgent { &mut queue.urgent } else { &mut queue.ordinary };
         list.extend(queued.take());
@@ -745,6 +754,9 @@ impl Writer {
 
 /// Writes what is queued until the session ends.
 pub(super) async fn write_frames(outgoing: Arc<Outgoing>, stream: Box<dyn WriteStream>, may_lend: bool) {
+    if stream.shortest_round_trip().is_some_and(|time| time >= DISTANT_ROUND_TRIP) {
+        outgoing.owe_notice(NOTICE_DISTANT);
+    }
     let mut writer = Writer::new(Arc::clone(&outgoing), stream, may_lend);
     let mut outcome = writer.run().await;
     while let Ok(Some(offload)) = outcome {
@@ -785,6 +797,23 @@ mod tests {
         admission::{Admission, AdmissionLimits},
         stream::{PlainWriter, SendCall, Socket},
     };
+
+    #[tokio::test(start_paused = true)]
+    async fn a_distant_link_counts_as_slow_for_the_first_second_of_each_transfer() {
+        let outgoing = Arc::new(Outgoing::new(SessionPermits::new(Admission::new(AdmissionLimits::default()))));
+        let sender = SessionSender::new(outgoing.clone());
+        let slow_ms_after = |bytes| {
+            sender.try_send(&Message::Mds(vec![0; bytes].into())).unwrap();
+            outgoing.queue().slow_until.map_or(0, |until| until.duration_since(Instant::now()).as_millis())
+        };
+        assert_eq!(slow_ms_after(1 << 20), 0, "the peer may be unable to read parts");
+        outgoing.receive_notices(Instant::now(), NOTICE_DISTANT);
+        assert_eq!((slow_ms_after(100), sender.since_delayed()), (0, None));
+        for (pause_ms, slow_ms) in [(0, 1000), (600, 400), (600, 0), (1000, 1000)] {
+            tokio::time::advance(Duration::from_millis(pause_ms)).await;
+            assert_eq!(slow_ms_after(1 << 20), slow_ms);
+        }
+    }
 
     /// Refuses the call with this number, counted from one.
     #[derive(Debug)]

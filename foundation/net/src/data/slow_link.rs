@@ -3,6 +3,9 @@
 //! Only the receiver can tell that bytes are moving: a sender's bytes may sit in its kernel for seconds. So the receiver
 //! measures, and tells its peer in a keep-alive. Both ends then know that late replies are no sign of a failure, and
 //! the peer sends its large payloads in parts (`parts.rs`).
+//!
+//! That notice comes too late for the first payloads of a transfer. A distant link therefore counts as slow at the start
+//! of each transfer, until the receiver has had time to measure it.
 
 use std::time::Duration;
 
@@ -12,6 +15,13 @@ use tokio::time::Instant;
 pub(super) const NOTICE_SLOW: u8 = 1;
 /// A bit in the body of a keep-alive: "my replies wait for a slow link to another host".
 pub(super) const NOTICE_DELAYED: u8 = 2;
+/// A bit in the body of a keep-alive: "we are far apart, and I can read parts".
+pub(super) const NOTICE_DISTANT: u8 = 4;
+
+/// A link with this round trip leaves the site. One more copy of a payload adds little to its latency.
+pub(super) const DISTANT_ROUND_TRIP: Duration = Duration::from_millis(2);
+/// How long a distant link counts as slow without a notice, and the pause after which a new transfer begins.
+const PROBATION: Duration = Duration::from_secs(1);
 
 /// The receiver judges the link whenever it has waited this long inside frames.
 const WAIT_MIN: Duration = Duration::from_millis(250);
@@ -19,6 +29,19 @@ const WAIT_MIN: Duration = Duration::from_millis(250);
 const FAST_BYTES: usize = 4 << 20;
 /// Below this rate, a link counts as broken and excuses nothing. A link that loses large packets still trickles.
 const BYTES_PER_SECOND_MIN: u128 = 8 << 10;
+
+/// Finds the start of each transfer over a distant link.
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    last_payload: Option<Instant>,
+}
+
+impl Transfers {
+    /// Records a large payload. If it begins a transfer, returns until when the link counts as slow.
+    pub fn note_payload(&mut self, now: Instant) -> Option<Instant> {
+        self.last_payload.replace(now).is_none_or(|last| now.duration_since(last) >= PROBATION).then(|| now + PROBATION)
+    }
+}
 
 /// Measures how fast the rest of a frame arrives once the frame has begun.
 #[derive(Debug)]

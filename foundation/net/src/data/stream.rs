@@ -5,12 +5,13 @@ use std::{
     fmt,
     io::{self, IoSlice},
     net::Shutdown,
-    os::fd::{AsFd, BorrowedFd},
+    os::fd::{AsFd, AsRawFd, BorrowedFd},
     pin::Pin,
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
-use nix::libc::MSG_NOSIGNAL;
+use nix::libc::{IPPROTO_TCP, MSG_NOSIGNAL, TCP_INFO, getsockopt, socklen_t, tcp_info};
 use socket2::SockRef;
 use tokio::{
     io::{AsyncRead, AsyncWrite, Interest},
@@ -47,6 +48,11 @@ pub(super) trait WriteStream: AsyncWrite + fmt::Debug + Send + Unpin {
     fn limit_unsent(&self, _bytes: Option<u32>) -> io::Result<()> {
         Ok(())
     }
+
+    /// See [`Socket::shortest_round_trip`].
+    fn shortest_round_trip(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// A system call that sends what there is room for, and says how many bytes that were.
@@ -63,6 +69,11 @@ pub(super) trait Socket: Send {
     /// Limits the bytes that wait in the kernel, where no later message can pass them. `None` lifts the limit.
     fn limit_unsent(&self, _bytes: Option<u32>) -> io::Result<()> {
         Ok(())
+    }
+
+    /// The shortest round trip that the kernel has measured on the connection, if it measures any.
+    fn shortest_round_trip(&self) -> Option<Duration> {
+        None
     }
 }
 
@@ -102,6 +113,16 @@ impl Socket for OwnedWriteHalf {
     fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
         // Zero selects the system's default.
         SockRef::from(self.as_ref()).set_tcp_notsent_lowat(bytes.unwrap_or(0))
+    }
+
+    fn shortest_round_trip(&self) -> Option<Duration> {
+        // SAFETY: the structure has only integers.
+        let mut info: tcp_info = unsafe { std::mem::zeroed() };
+        let (socket, mut length) = (self.as_ref().as_raw_fd(), socklen_t::try_from(size_of_val(&info)).ok()?);
+        // SAFETY: the kernel writes at most `length` bytes to `info`.
+        let status = unsafe { getsockopt(socket, IPPROTO_TCP, TCP_INFO, (&raw mut info).cast(), &raw mut length) };
+        // All ones mean that there is no sample yet.
+        (status == 0 && info.tcpi_min_rtt != u32::MAX).then(|| Duration::from_micros(info.tcpi_min_rtt.into()))
     }
 }
 
@@ -146,6 +167,10 @@ impl<S: Socket + fmt::Debug + Unpin> WriteStream for PlainWriter<S> {
 
     fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
         self.0.limit_unsent(bytes)
+    }
+
+    fn shortest_round_trip(&self) -> Option<Duration> {
+        self.0.shortest_round_trip()
     }
 }
 

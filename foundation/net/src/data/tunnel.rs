@@ -247,6 +247,10 @@ impl WriteStream for Writer {
     fn limit_unsent(&self, bytes: Option<u32>) -> io::Result<()> {
         self.stream.limit_unsent(bytes)
     }
+
+    fn shortest_round_trip(&self) -> Option<std::time::Duration> {
+        self.stream.shortest_round_trip()
+    }
 }
 
 #[cfg(test)]
