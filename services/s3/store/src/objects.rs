@@ -459,7 +459,7 @@ impl Store {
             let remembered = || self.take_guess(key).map(|guess| guess.map(|(version, _)| version));
             let expects_new_key = index.as_ref().is_none_or(|index| index.expects_new_keys());
             let mut guess = seen.or_else(remembered).or(expects_new_key.then_some(None)).filter(may_guess);
-            let mut conflicts = Conflicts::default();
+            let (mut conflicts, mut is_first) = (Conflicts::default(), true);
             loop {
                 let is_guess = guess.is_some();
                 let current = match guess {
@@ -511,7 +511,9 @@ impl Store {
                     return Ok(Some(version));
                 }
                 conflicts.note().await?;
-                guess = remembered().filter(may_guess);
+                // Only an attempt that reads notices that its upload has been aborted.
+                guess = remembered().filter(may_guess).filter(|_| is_first || completion.is_none());
+                is_first = false;
             }
         })
     }
