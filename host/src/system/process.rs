@@ -18,7 +18,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use nix::{
     errno::Errno,
-    libc::{CLOSE_RANGE_CLOEXEC, c_uint, close_range},
+    libc::{F_SETFD, FD_CLOEXEC, c_int, fcntl},
     poll::{PollFd, PollFlags, PollTimeout, poll},
     sys::signal::{Signal, kill},
     unistd::Pid,
@@ -310,7 +310,7 @@ impl Starting {
     /// A daemon logs nothing when it is killed, so its last line would mislead.
     fn cause(&self, status: ExitStatus) -> String {
         if status.signal() == Some(Signal::SIGKILL as i32) {
-            return "it was killed; if no operator did that, look for the out-of-memory killer in `dmesg`".to_owned();
+            return "it was killed; unless an operator or the agent did that, look for the out-of-memory killer in `dmesg`".to_owned();
         }
         exit_cause(&self.log_path, self.log_start)
     }
@@ -330,13 +330,19 @@ fn set_aside_if_unreadable(log_path: &Path) -> std::io::Result<()> {
 
 /// Whoever started this program may have given it a lock, or a pipe at whose end somebody waits. Daemons that outlive it must
 /// not hold them.
+///
+/// `close_range` would do this in one call, but needs glibc 2.34 and Linux 5.11.
 fn keep_files_from_children() {
-    const FIRST: c_uint = 3;
-    let flag = CLOSE_RANGE_CLOEXEC.cast_signed();
-    // SAFETY: the call changes nothing but which files children get; those of this program were opened so that they get none.
-    let marked = unsafe { close_range(FIRST, c_uint::MAX, flag) };
-    if let Err(error) = Errno::result(marked) {
-        tracing::debug!(%error, "daemons keep the files that were given to this program");
+    const FIRST: c_int = 3;
+    let files = match fs::read_dir("/proc/self/fd") {
+        Ok(files) => files,
+        Err(error) => return tracing::debug!(%error, "daemons keep the files that were given to this program"),
+    };
+    let numbers = files.flatten().filter_map(|file| file.file_name().to_str()?.parse::<c_int>().ok());
+    for number in numbers.filter(|number| *number >= FIRST) {
+        // SAFETY: the call changes nothing but which files children get; those of this program were opened so that they get
+        // none. It fails only for a file that has been closed meanwhile.
+        unsafe { fcntl(number, F_SETFD, FD_CLOEXEC) };
     }
 }
 
