@@ -1,7 +1,8 @@
 //! Finds a `chown` or `chmod` that has nothing to record, such as the one with which `tar` follows its `utimensat`.
 //!
 //! A call that repeats the owner and the mode sets only the change time. Linux can take that time from a clock that
-//! advances in ticks, so the second of two calls within one tick may leave it as it is.
+//! advances in ticks, so the second of two calls within one tick may leave it as it is. The tick counts from the reply to
+//! the first call, so the change time is then as old as it was when that call returned, plus at most one tick.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,7 +23,7 @@ fn changes_attributes_of(operation: &Operation, subject: Ino) -> bool {
 }
 
 impl Volume {
-    /// Replies from the cache if the MDS would change only the change time, which this client's previous change has set
+    /// Replies from the cache if the MDS would change only the change time, and this client's previous change has returned
     /// within the last tick.
     pub(super) fn reply_if_unchanged(
         &self,
