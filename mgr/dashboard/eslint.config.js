@@ -1,8 +1,9 @@
 // Lints the TypeScript sources. The .js and .jsx files are older than the check and are not linted.
 import js from "@eslint/js";
+import { defineConfig } from "eslint/config";
 import typescript from "typescript-eslint";
 
-export default typescript.config(
+export default defineConfig(
   { ignores: ["dist", "build.mjs", "src/*.js", "src/*.jsx"] },
   js.configs.recommended,
   {

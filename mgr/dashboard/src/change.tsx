@@ -76,7 +76,9 @@ function Input({ field }: { field: Field<string> }): JSX.Element {
   const common = { name, defaultValue: value, placeholder: hint, required: !optional, spellcheck: false };
   if (kind === "text") return <textarea {...common} rows={rows} />;
   if (kind === "folder") return <input {...common} type="file" {...{ webkitdirectory: true }} />;
-  return <input {...common} type={kind ?? "text"} multiple={kind === "file"} autocomplete={kind === "password" ? "new-password" : "off"} />;
+  if (kind === "file") return <input {...common} type="file" multiple />;
+  if (kind === "password") return <input {...common} type="password" autocomplete="new-password" />;
+  return <input {...common} type="text" autocomplete="off" />;
 }
 
 type Step =

@@ -1,5 +1,5 @@
 // Curves of the last minutes, drawn by uPlot in the colours of the page.
-import { useEffect, useRef } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
 
 const SPAN_S = 300;
@@ -55,7 +55,8 @@ export function Curves({ history, series, format, binary, label }) {
   const latest = useRef(data);
   latest.current = data;
 
-  useEffect(() => {
+  // The cleanup of a plain effect runs after the next paint, when the observer has already reported the removal.
+  useLayoutEffect(() => {
     const make = () => {
       plot.current?.destroy();
       plot.current = new uPlot(options(series, format, binary && BYTE_STEPS, place.current.clientWidth), latest.current, place.current);

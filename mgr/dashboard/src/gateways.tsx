@@ -41,7 +41,7 @@ function totals(gateways: Gateway[]): Totals {
 /** The rates between consecutive replies. They omit a gateway that has restarted, or is missing from either reply. */
 function useRates({ data, times }: Gateways): Point[] {
   const [history, setHistory] = useState<Point[]>([]);
-  const previous = useRef<[atMs: number, gateways: Gateway[]]>();
+  const previous = useRef<[atMs: number, gateways: Gateway[]]>(null);
   useEffect(() => {
     if (!data || !times) return;
     const [atMs, earlier] = previous.current ?? [times.loaded, []];

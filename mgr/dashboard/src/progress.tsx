@@ -41,7 +41,7 @@ function useGuard(isActive: boolean): void {
 export function Progress({ transfer, close }: { transfer: Transfer; close: () => void }): JSX.Element {
   const [{ done, bytes: bytesDone, failures }, setTally] = useState<Tally>({ done: [], bytes: 0, failures: [] });
   const [phase, setPhase] = useState<Phase>("running");
-  const controller = useRef<AbortController>();
+  const controller = useRef<AbortController>(null);
   const start = (): void => {
     controller.current = new AbortController();
     setPhase("running");

@@ -126,8 +126,8 @@ function IdentityProvider(): JSX.Element {
 }
 
 export function Users({ session, open }: PageProps): JSX.Element {
-  const changePassword = ({ current_password, password }: Record<"current_password" | "password" | "repeated", string>): Promise<Reply> =>
-    post("/account/password", { current_password, password });
+  const changePassword = (values: Record<"current_password" | "password" | "repeated", string>): Promise<Reply> =>
+    post("/account/password", { current_password: values.current_password, password: values.password });
   // Read-only users may make this one change.
   const note = session.has_password && (
     <OpenChange.Provider value={open}>
