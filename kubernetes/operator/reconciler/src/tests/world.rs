@@ -219,7 +219,8 @@ impl World {
                 self.out.retain(|other| *other != id);
             }
             ["auth", "enroll" | "get-or-create" | "caps", name, ref caps @ ..] => {
-                self.entities.insert(name.to_owned(), caps.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect());
+                let caps = caps.as_chunks().0.iter().map(|&[service, cap]| (service, cap));
+                self.entities.insert(name.to_owned(), caps.collect());
             }
             ["auth", "rm", name] => drop(self.entities.remove(name)),
             ["osd", "set-group", ..] => self.noout.extend_from_slice(&words[3..]),
