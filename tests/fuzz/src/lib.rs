@@ -2,10 +2,10 @@
 //!
 //! Owns: the targets, what each of them does with what it decoded, and the budgets they must keep. The same functions
 //! are run in two ways: `tests/replay.rs` runs the committed corpus and seeded mutations of it on every `./dev test`;
-//! `libfuzzer/` runs them under cargo-fuzz, which needs the nightly toolchain:
+//! `libfuzzer/` runs them under cargo-fuzz, whose sanitizer is an unstable compiler option:
 //!
 //! ```sh
-//! cargo +nightly fuzz run --fuzz-dir tests/fuzz/libfuzzer crush_text tests/fuzz/corpus/crush_text
+//! RUSTC_BOOTSTRAP=1 cargo fuzz run --fuzz-dir tests/fuzz/libfuzzer crush_text tests/fuzz/corpus/crush_text
 //! ```
 //!
 //! What a fuzzer finds is fixed, and its input goes into `corpus/TARGET/` under a name that tells the story.
