@@ -119,15 +119,14 @@ pub fn hash32(words: &[u32]) -> Option<u32> {
 pub fn string_hash_rjenkins(bytes: &[u8]) -> u32 {
     let word = |bytes: &[u8]| bytes.iter().rev().fold(0u32, |word, byte| (word << 8) | u32::from(*byte));
     let (mut a, mut b, mut c) = (GOLDEN_RATIO, GOLDEN_RATIO, 0u32);
-    let mut blocks = bytes.chunks_exact(12);
-    for block in &mut blocks {
+    let (blocks, rest) = bytes.as_chunks::<12>();
+    for block in blocks {
         a = a.wrapping_add(word(&block[..4]));
         b = b.wrapping_add(word(&block[4..8]));
         c = c.wrapping_add(word(&block[8..]));
         mix(&mut a, &mut b, &mut c);
     }
     // The last, partial block: the length goes into the lowest byte of the third word, so its text starts one byte up.
-    let rest = blocks.remainder();
     let part = |from: usize, to: usize| word(&rest[from.min(rest.len())..to.min(rest.len())]);
     #[expect(clippy::cast_possible_truncation, reason = "the hash takes the length modulo 2^32")]
     let length = bytes.len() as u32;

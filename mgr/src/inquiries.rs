@@ -55,7 +55,7 @@ pub(crate) async fn ask_monitors(cluster: &Cluster, board: &Board, own_url: &str
 
 /// Looks through the buckets until the future is dropped.
 pub(crate) async fn ask_for_buckets(cluster: &Cluster, board: &Board, source: Option<&dyn BucketSource>) -> Infallible {
-    let Some(source) = source else { return std::future::pending().await };
+    let Some(source) = source else { std::future::pending::<!>().await };
     let mut interval = ticks(INTERVAL);
     loop {
         interval.tick().await;

@@ -33,7 +33,7 @@ pub(crate) fn count_sharers(data: &Path) -> NonZeroU32 {
 /// Keeps the store's share current while OSDs are added and removed.
 pub(crate) async fn follow_sharers(data: PathBuf, store: Arc<DiskStore>) -> Infallible {
     if !data.join(GROWING_MARK).exists() {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     }
     let mut interval = tokio::time::interval(COUNT_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);

@@ -96,7 +96,7 @@ impl Encoder {
 
     /// What stands before the bytes of the frame.
     pub fn frame(&mut self, record: &Record, data: &[u8]) -> Vec<u8> {
-        let record = postcard::to_stdvec(record).expect("records are plain data");
+        let record = postcard::to_vec(record).expect("records are plain data");
         let length = |bytes: &[u8]| u32::try_from(bytes.len()).expect("frames are bounded").to_le_bytes();
         let lengths = [length(&record), length(data)].concat();
         self.sum = sum_of(self.sum, [&lengths, &record, data]);

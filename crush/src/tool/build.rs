@@ -23,8 +23,7 @@ pub(super) fn build(run: &mut Run<'_>, arguments: &Arguments) -> Result<CrushMap
         lower.push((device, WEIGHT_ONE));
     }
     let mut root = String::new();
-    for (type_id, layer) in (1u16..).zip(arguments.rest.chunks_exact(3)) {
-        let [name, algorithm, size] = layer else { unreachable!("chunks of three") };
+    for (type_id, [name, algorithm, size]) in (1u16..).zip(arguments.rest.as_chunks().0) {
         let size = usize::try_from(leading_integer(size)).unwrap_or(0);
         map.type_names.insert(i32::from(type_id), name.clone());
         let Some(algorithm) = Algorithm::by_name(algorithm) else {

@@ -49,7 +49,7 @@ impl Loan {
         }
         let kept_bytes = note_lent(bytes, Lent::Once)?;
         let with_this = |lent| Some(lent + kept_bytes).filter(|lent| *lent <= LENT_BYTES_MAX);
-        LENT_BYTES.fetch_update(Relaxed, Relaxed, with_this).ok()?;
+        LENT_BYTES.try_update(Relaxed, Relaxed, with_this).ok()?;
         Some(Self { bytes: bytes.clone(), kept_bytes, is_settled: false })
     }
 
@@ -91,7 +91,9 @@ mod tests {
             let bytes = filled(1);
             let loans = [&bytes, &bytes.slice(LENGTH / 2..)].map(|part| Loan::of(part).expect("large enough"));
             let (mut reader, writer) = pipe().expect("a pipe");
-            assert_eq!(vmsplice(&writer, &[IoSlice::new(&bytes[..1])], SpliceFFlags::empty()), Ok(1));
+            // SAFETY: the kernel only reads the page. That the pipe shows a later change is what this test observes.
+            let lent = unsafe { vmsplice(&writer, &[IoSlice::new(&bytes[..1])], SpliceFFlags::empty()) };
+            assert_eq!(lent, Ok(1));
             drop(bytes);
             end(loans);
             let _later = [filled(2), filled(2)];

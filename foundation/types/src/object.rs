@@ -205,8 +205,7 @@ fn compare_within_hash(left: &ObjectId, right: &ObjectId) -> Ordering {
 /// objects, and maps ask for it at every step; most processors have no instruction that reverses bits.
 #[inline]
 fn compare_reversed(left: u32, right: u32) -> Ordering {
-    let differing = left ^ right;
-    let lowest = differing & differing.wrapping_neg();
+    let lowest = (left ^ right).isolate_lowest_one();
     (left & lowest).cmp(&(right & lowest))
 }
 

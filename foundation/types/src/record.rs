@@ -47,8 +47,10 @@ impl RecordFormat {
 
     /// Encodes a value whose `Serialize` may fail.
     pub fn try_encode(&self, value: &impl Serialize) -> Result<Vec<u8>> {
-        let header = self.oldest_reader.map_or_else(|| vec![self.version], |oldest| vec![self.version, oldest]);
-        postcard::to_extend(value, header).map_err(|error| Error::internal(format!("cannot encode a record: {error}")))
+        let mut bytes = self.oldest_reader.map_or_else(|| vec![self.version], |oldest| vec![self.version, oldest]);
+        postcard::to_extend(value, &mut bytes)
+            .map_err(|error| Error::internal(format!("cannot encode a record: {error}")))?;
+        Ok(bytes)
     }
 
     /// Decodes a record, which errors call `what`. Only a record of a later version may have trailing bytes.

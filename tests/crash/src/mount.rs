@@ -6,13 +6,14 @@ use std::{
     io,
     path::Path,
     sync::{Arc, Mutex, MutexGuard},
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use fuser::{
-    BackgroundSession, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
-    LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BackgroundSession, Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, LockOwner, Mode, MountOption, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate,
+    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext,
+    SetAttr, WriteFlags,
 };
 
 use crate::{
@@ -160,22 +161,13 @@ impl Filesystem for Recorder {
         &self,
         _: &Request,
         inode: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _crtime: Option<SystemTime>,
-        _chgtime: Option<SystemTime>,
-        _bkuptime: Option<SystemTime>,
-        _flags: Option<fuser::BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let mut state = self.state();
-        if let Some(size) = size {
+        if let Some(size) = changes.size {
             state.resize(inode.0, position(size));
         }
         match state.attributes(inode.0) {
@@ -184,7 +176,17 @@ impl Filesystem for Recorder {
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, _mode: u32, _umask: u32, reply: ReplyEntry) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        _mode: Mode,
+        _umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let mut state = self.state();
         let inode = state.make(parent.0, name, Node::Folder(BTreeMap::new()));
         let attributes = state.attributes(inode).expect("it was just made");
@@ -196,9 +198,12 @@ impl Filesystem for Recorder {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
-        _flags: i32,
+        _mode: Mode,
+        _umask: Mode,
+        _flags: OpenFlags,
+        _kill_suid_gid: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let mut state = self.state();
@@ -230,6 +235,7 @@ impl Filesystem for Recorder {
         new_parent: INodeNo,
         new_name: &OsStr,
         _flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let mut state = self.state();
@@ -246,7 +252,7 @@ impl Filesystem for Recorder {
         reply.ok();
     }
 
-    fn open(&self, _: &Request, _inode: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _inode: INodeNo, _flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
         // Past the kernel's page cache: every write comes here before it returns to the writer.
         reply.opened(FileHandle(0), FopenFlags::FOPEN_DIRECT_IO);
     }
@@ -331,12 +337,11 @@ impl Filesystem for Recorder {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        // FALLOC_FL_PUNCH_HOLE with FALLOC_FL_KEEP_SIZE.
-        const PUNCH: i32 = 3;
-        if mode != 0 && mode != PUNCH {
+        const PUNCH: FallocateFlags = FallocateFlags::FALLOC_FL_PUNCH_HOLE.union(FallocateFlags::FALLOC_FL_KEEP_SIZE);
+        if !mode.is_empty() && mode != PUNCH {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let mut state = self.state();

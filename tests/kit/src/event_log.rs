@@ -45,7 +45,7 @@ impl EventLog {
     /// Writes one event.
     pub fn record(&mut self, at: Time, event: impl fmt::Display) {
         let line = format!("{at} {event}");
-        for byte in line.bytes().chain([b'\n']) {
+        for byte in line.bytes().chain(*b"\n") {
             self.digest.hash = (self.digest.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         self.digest.count += 1;

@@ -57,6 +57,7 @@
 //! 2. Events of one instant happen in the order in which they were scheduled.
 //! 3. Iteration is over ordered maps only.
 
+mod built;
 mod chain;
 mod clock;
 mod event_log;
@@ -69,6 +70,7 @@ mod seeds;
 mod skip;
 mod text_test;
 
+pub use built::profile_directory;
 pub use chain::{ChainHistory, ChainKey};
 pub use clock::HostClock;
 pub use event_log::{EventLog, LogDigest};

@@ -109,7 +109,7 @@ impl Test {
     }
 
     fn memory_path(&self) -> Option<PathBuf> {
-        let folder = env::current_exe().ok()?.parent()?.join("failed-seeds");
+        let folder = crate::profile_directory().ok()?.join("failed-seeds");
         let file: String =
             self.name.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
         Some(folder.join(format!("{}-{file}", self.package)))

@@ -38,10 +38,7 @@ pub fn program() -> Result<PathBuf> {
 
 /// The binary that is built beside the tests, with the simulator. `./dev test` builds it first.
 pub fn built_program() -> Result<PathBuf> {
-    let test = std::env::current_exe().context("find the test's own file")?;
-    // An example lies in `examples`, beside that.
-    let folder = test.parent().and_then(Path::parent).context("a test lies in target/PROFILE/deps")?;
-    let program = folder.join("ika");
+    let program = tests_kit::profile_directory()?.join("ika");
     if !program.exists() {
         bail!("{} is not built; `./dev test` builds it, or `cargo build -p ika`", program.display());
     }

@@ -36,7 +36,7 @@ impl Entries {
     }
 
     fn next(&self, pointers: [Out<Buffer>; 2], lengths: [Out<usize>; 2]) -> c_int {
-        let position = self.position.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |position| {
+        let position = self.position.try_update(Ordering::Relaxed, Ordering::Relaxed, |position| {
             (position < self.pairs.get()?.len()).then_some(position + 1)
         });
         let pair = position.ok().and_then(|position| self.pairs.get()?.get(position));

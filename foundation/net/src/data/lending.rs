@@ -65,7 +65,8 @@ async fn pass_pages(socket: &mut dyn Socket, rest: &mut &[u8]) -> io::Result<()>
     let mut piped = 0;
     while !rest.is_empty() {
         if piped == 0 {
-            piped = vmsplice(&writer, &[IoSlice::new(rest)], SpliceFFlags::SPLICE_F_NONBLOCK)?;
+            // SAFETY: the kernel only reads these pages, and their `Loan` keeps them unchanged until the peer's receipt.
+            piped = unsafe { vmsplice(&writer, &[IoSlice::new(rest)], SpliceFFlags::SPLICE_F_NONBLOCK) }?;
         }
         let send = |to: BorrowedFd<'_>| Ok(splice(&reader, None, to, None, piped, SpliceFFlags::SPLICE_F_NONBLOCK)?);
         let sent = poll_fn(|context| socket.poll_send(context, &send)).await?;

@@ -477,7 +477,7 @@ struct Batch {
 impl Batch {
     /// Adds a frame. `lends` says of each piece of its payload whether there is a loan of it now.
     fn put(&mut self, kind: u16, sequence: u64, body: &[u8], payload: Vec<Bytes>, lends: impl Fn(&Bytes) -> bool) {
-        let is_to_lend: SmallVec<[bool; PIECES_USUAL]> = payload.iter().map(lends).collect();
+        let is_to_lend: SmallVec<bool, PIECES_USUAL> = payload.iter().map(lends).collect();
         let flags = if is_to_lend.contains(&true) { FLAG_RECEIPT } else { 0 };
         put_frame(&mut self.heads, kind, flags, sequence, body, &payload);
         let heads_end = self.heads.len();
@@ -675,7 +675,7 @@ impl Writer {
             }
             let written = {
                 let pieces = self.batch.to_copy().take(PIECES_PER_WRITE);
-                let slices: SmallVec<[IoSlice<'_>; PIECES_USUAL]> = pieces.map(IoSlice::new).collect();
+                let slices: SmallVec<IoSlice<'_>, PIECES_USUAL> = pieces.map(IoSlice::new).collect();
                 self.stream.write_vectored(&slices).await?
             };
             if written == 0 {

@@ -35,7 +35,7 @@ fn children(parent: Pid) -> Vec<Pid> {
 impl Container {
     /// Returns when the service listens.
     pub async fn start(directory: &Path, arguments: &str) -> Self {
-        let built = env::current_exe().unwrap().parent().unwrap().with_file_name("ika");
+        let built = tests_kit::profile_directory().unwrap().join("ika");
         let mut command = Command::new("unshare");
         command.args(["--mount-proc", "--pid", "--kill-child", "--propagation=unchanged", "sh", "-c", ENTER]);
         command.arg(env::var_os("IKA_PROGRAM").map_or(built, PathBuf::from)).arg("csi").args(arguments.split(' '));

@@ -25,7 +25,7 @@ pub struct Loaded {
     /// What is copied.
     pub copy: CopyStage,
     /// The answers for steps that asked for more, each with its step, in the order of the questions.
-    pub steps: SmallVec<[(usize, StoreReadResult); 1]>,
+    pub steps: SmallVec<(usize, StoreReadResult), 1>,
     /// Per step that is a call: what it came to.
     pub calls: CallOutcomes,
     /// Erasure-coded pools: the old content that the write needs, once it has been read.
@@ -33,7 +33,7 @@ pub struct Loaded {
 }
 
 /// Questions to the store, each with the index of the step that asks. A read has two as a rule.
-pub type Questions = SmallVec<[(Option<usize>, StoreRead); 2]>;
+pub type Questions = SmallVec<(Option<usize>, StoreRead), 2>;
 
 /// The questions of an operation: first the object itself unless it is known, then those of each step that needs more.
 pub fn reads_of(object: &ObjectId, op: &ClientOp, is_known: bool, candidates: &Candidates) -> Questions {

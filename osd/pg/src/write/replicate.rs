@@ -326,7 +326,7 @@ impl WriteHandler<'_> {
         }
         let committed = self.writes.committed_by_all(self.view, self.meta, self.peers);
         self.writes.committed_to = self.writes.committed_to.max(committed);
-        let mut touched = SmallVec::<[ObjectId; 4]>::new();
+        let mut touched = SmallVec::<ObjectId, 4>::new();
         while let Some(write) = self.writes.in_flight.pop_front_if(|write| write.replicate.version <= committed) {
             if write.open.session != SessionId::OWN {
                 self.writes.in_flight_requests.remove(&write.open.op.request);

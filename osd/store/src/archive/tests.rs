@@ -191,7 +191,7 @@ struct EndsAfter {
 impl ObjectStore for EndsAfter {
     fn submit(&self, transaction: Transaction, done: crate::CommitCallback) {
         use std::sync::atomic::Ordering;
-        let counted = self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let counted = self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         match counted {
             Ok(_) => self.store.submit(transaction, done),
             Err(_) => done(Err(types::Error::closed("it ended"))),

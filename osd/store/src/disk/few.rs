@@ -2,4 +2,4 @@
 //! (docs/internals/tuning.md#inline-lists).
 
 /// A list whose first `N` elements lie in itself; a longer one is a `Vec`.
-pub(crate) type Few<T, const N: usize = 1> = smallvec::SmallVec<[T; N]>;
+pub(crate) type Few<T, const N: usize = 1> = smallvec::SmallVec<T, N>;

@@ -330,7 +330,6 @@ pub(crate) fn decode_group(header: &GroupHeader, meta: &Bytes) -> Option<Vec<Rec
 
 #[cfg(test)]
 mod tests {
-    use smallvec::smallvec;
 
     use super::*;
     use crate::key_value::KeyChange;
@@ -344,14 +343,15 @@ mod tests {
                 KeyChange::Delete { key: key("b") },
                 KeyChange::DeleteRange { begin: key("c"), end: key("d") },
             ]),
-            units: smallvec![JournaledUnit {
+            units: [JournaledUnit {
                 place: 77,
                 crc: 9,
                 data: Bytes::from(vec![1; DEVICE_ALIGNMENT]),
                 is_new: false,
                 version: 0,
-            }],
-            runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2, 3], data: Pieces::default() })],
+            }]
+            .into(),
+            runs: [Arc::new(DirectRun { place: 100, crcs: [1, 2, 3].into(), data: Pieces::default() })].into(),
             ..Record::default()
         };
         vec![first, Record { sequence: 6, ..Record::default() }]

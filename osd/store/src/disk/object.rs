@@ -110,8 +110,8 @@ impl<'a> Outline<'a> {
             links,
             number: self.number,
             size: self.size,
-            segments: SegmentSet { bits: Few::from_slice(self.segments) },
-            first_segment: Few::from_slice(self.first_segment),
+            segments: SegmentSet { bits: Few::from(self.segments) },
+            first_segment: Few::from(self.first_segment),
             has_omap: self.flags & FLAG_OMAP != 0,
             omap_header: Bytes::new(),
             xattrs: Xattrs::default(),
@@ -190,7 +190,7 @@ impl Header {
         }
         let copy = if encoded.len() <= COPY_BYTES_MAX { encoded } else { &[] };
         if index == 0 && self.first_segment[..] != *copy {
-            self.first_segment = Few::from_slice(copy);
+            self.first_segment = Few::from(copy);
             is_changed = true;
         }
         is_changed

@@ -79,7 +79,7 @@ impl NearKey {
         bytes[..first.len()].copy_from_slice(first);
         let (words, _) = bytes.as_chunks();
         let near = std::array::from_fn(|index| u64::from_be_bytes(words[index]));
-        Self { near, near_length: first.len(), rest: Few::from_slice(rest) }
+        Self { near, near_length: first.len(), rest: Few::from(rest) }
     }
 }
 

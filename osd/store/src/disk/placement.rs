@@ -40,7 +40,7 @@ pub(crate) fn direct_units_min(layout: &Layout) -> usize {
 /// Takes units. Data stops before the reserve; upkeep (a part of a shared unit zeroed) may use it.
 pub(super) fn allocate(sources: &mut Sources<'_>, effects: &mut Effects, count: usize) -> Result<Few<Run>, Stop> {
     let runs = sources.state.space.allocate(count as u64, effects.may_use_reserve).ok_or(Stop::Space)?;
-    effects.allocated.extend_from_slice(&runs);
+    effects.allocated.extend_from_slice_copy(&runs);
     Ok(runs)
 }
 

@@ -51,7 +51,7 @@ pub(crate) struct Units {
 }
 
 impl Units {
-    pub const EMPTY: Self = Self { crcs: Few::new_const(), places: Places::Row(0) };
+    pub const EMPTY: Self = Self { crcs: Few::new(), places: Places::Row(0) };
 
     pub fn len(&self) -> usize {
         self.crcs.len()
@@ -99,7 +99,7 @@ impl Units {
             return false;
         }
         *first = place - index as u64;
-        self.crcs.extend_from_slice(crcs);
+        self.crcs.extend_from_slice_copy(crcs);
         true
     }
 

@@ -59,7 +59,7 @@ impl Xattrs {
         let value = Value::of(value);
         match self.find(name) {
             Ok(at) => self.sorted[at].1 = value,
-            Err(at) => self.sorted.insert(at, (Few::from_slice(name), value)),
+            Err(at) => self.sorted.insert(at, (Few::from(name), value)),
         }
     }
 

@@ -571,7 +571,7 @@ impl Volume {
         loop {
             let Some(ino) = self.lock().deferring.untraced.keys().next_back().copied() else { return result };
             let parent = match self.inode(0, ino).await {
-                Ok(inode) => Some(inode.parent).filter(|_| inode.is_directory()),
+                Ok(inode) => inode.is_directory().then_some(inode.parent),
                 // The client that replaces this one continues.
                 Err(_) if self.failure().is_some() => return result,
                 Err(Errno::ENOENT | Errno::ESTALE) => None,

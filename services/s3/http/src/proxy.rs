@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn the_local_host_and_the_exceptions_need_no_proxy() {
-        let proxies = Matcher::builder().all("http://proxy.test:3128").no("inside.test,10.0.0.0/8").build();
+        let proxies =
+            Matcher::builder().all("http://proxy.test:3128").no("inside.test,10.0.0.0/8").build_strict().unwrap();
         let proxy_of = |url| Route::to(&Url::parse(url).unwrap(), &proxies).unwrap().proxy().map(Uri::to_string);
         for url in
             ["http://localhost:1", "http://127.0.0.2", "https://[::1]", "https://s3.inside.test", "http://10.1.2.3"]
@@ -163,7 +164,7 @@ mod tests {
         }
         assert_eq!(proxy_of("https://outside.test").unwrap(), "http://proxy.test:3128/");
 
-        let socks = Matcher::builder().all("socks5://ada:secret@proxy.test").build();
+        let socks = Matcher::builder().all("socks5://ada:secret@proxy.test").build_strict().unwrap();
         let error = Route::to(&Url::parse("https://outside.test").unwrap(), &socks).unwrap_err();
         assert!(error.message.contains("socks5://proxy.test") && !error.message.contains("secret"), "{error}");
     }
@@ -171,7 +172,10 @@ mod tests {
     /// Returns the head of the request that a proxy receives, and whether the client has got the proxy's refusal as a reply.
     async fn ask_proxy(url: &str) -> (String, bool) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let proxies = Matcher::builder().all(format!("http://ada:secret@{}", listener.local_addr().unwrap())).build();
+        let proxies = Matcher::builder()
+            .all(format!("http://ada:secret@{}", listener.local_addr().unwrap()))
+            .build_strict()
+            .unwrap();
         let url = Url::parse(url).unwrap();
         let client =
             Client::on_route(&url, crate::outbound::Trust::none().unwrap(), Route::to(&url, &proxies).unwrap());

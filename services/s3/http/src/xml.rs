@@ -5,7 +5,8 @@ mod schema;
 use quick_xml::{
     Reader, Writer,
     escape::{partial_escape, resolve_xml_entity},
-    events::{BytesStart, BytesText, Event},
+    events::{BytesStart, BytesText, Event, attributes::Attribute},
+    name::QName,
 };
 use s3s::{S3Error, S3ErrorCode, S3Result, xml};
 
@@ -63,17 +64,16 @@ impl Element {
 
     /// Refuses DTDs and CDATA sections, which the protocol library would drop.
     fn read(document: &[u8]) -> S3Result<Self> {
-        let text = |bytes: &[u8]| std::str::from_utf8(bytes).map(str::to_owned).map_err(invalid);
         let mut reader = Reader::from_reader(document);
         reader.config_mut().expand_empty_elements = true;
         let (mut current, mut parents, mut elements) = (Self::default(), Vec::new(), 0);
         loop {
             match reader.read_event().map_err(invalid)? {
                 Event::Start(tag) => {
-                    let mut element = Self { name: text(tag.name().as_ref())?, ..Self::default() };
+                    let mut element = Self { name: tag.name().0.to_owned(), ..Self::default() };
                     for attribute in tag.attributes().take(ATTRIBUTES_MAX + 1) {
                         let attribute = attribute.map_err(invalid)?;
-                        element.attributes.push((text(attribute.key.as_ref())?, text(&attribute.value)?));
+                        element.attributes.push((attribute.key.0.to_owned(), attribute.value.into_owned()));
                     }
                     elements += 1;
                     if parents.len() == DEPTH_MAX
@@ -91,13 +91,10 @@ impl Element {
                     );
                     current.children.push(child);
                 }
-                Event::Text(part) => current.text += &text(&part)?,
+                Event::Text(part) => current.text += &part,
                 Event::GeneralRef(reference) => match reference.resolve_char_ref().map_err(invalid)? {
                     Some(character) => current.text.push(character),
-                    None => {
-                        current.text +=
-                            resolve_xml_entity(&text(&reference)?).ok_or_else(|| invalid("unknown entity"))?
-                    }
+                    None => current.text += resolve_xml_entity(&reference).ok_or_else(|| invalid("unknown entity"))?,
                 },
                 Event::Comment(_) | Event::Decl(_) | Event::PI(_) => {}
                 Event::Eof => break,
@@ -120,7 +117,7 @@ impl Element {
     fn write(&self, writer: &mut Writer<Vec<u8>>) -> std::io::Result<()> {
         let mut start = BytesStart::new(&self.name);
         for (name, value) in &self.attributes {
-            start.push_attribute((name.as_bytes(), value.replace('"', "&quot;").as_bytes()));
+            start.push_attribute(Attribute { key: QName(name), value: value.replace('"', "&quot;").into() });
         }
         writer.write_event(Event::Start(start.borrow()))?;
         writer.write_event(Event::Text(BytesText::from_escaped(partial_escape(&self.text))))?;

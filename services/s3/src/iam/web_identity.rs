@@ -10,7 +10,8 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use jsonwebtoken::{Algorithm, DecodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, Header};
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use s3_policy::{Account, Fault, WebIdentity};
 use s3_workers::{Destinations, Purpose};
 use serde_json::Value;
@@ -28,6 +29,8 @@ const CACHED_MAX: usize = 1000;
 const SKEW_SECONDS: u64 = 300;
 /// The claim in which a token carries session tags.
 const TAGS_CLAIM: &str = "https://aws.amazon.com/tags";
+/// The first byte of an elliptic curve point that has both coordinates (SEC 1, section 2.3.3).
+const UNCOMPRESSED_POINT: u8 = 4;
 
 fn invalid(message: impl Into<String>) -> Fault {
     Fault::new(400, "InvalidIdentityToken", message)
@@ -49,22 +52,12 @@ struct Token<'a> {
     claims: Value,
 }
 
-/// Checks only the signature. The library would check the lifetime against the host's clock, not the cluster time.
-fn validation(algorithm: Algorithm) -> Validation {
-    let mut validation = Validation::new(algorithm);
-    validation.required_spec_claims.clear();
-    (validation.validate_exp, validation.validate_aud) = (false, false);
-    validation
-}
-
 impl<'a> Token<'a> {
     fn parse(text: &'a str) -> Option<Self> {
         let text = Some(text.trim_end_matches('=')).filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
         // The claims name the issuer, whose keys then verify them.
-        let mut unverified = validation(Algorithm::RS256);
-        unverified.insecure_disable_signature_validation();
-        let token = jsonwebtoken::decode::<Value>(text, &DecodingKey::from_secret(&[]), &unverified).ok()?;
-        // The library ignores critical extensions, which RFC 7515 forbids.
+        let token = jsonwebtoken::dangerous::insecure_decode::<Value>(text).ok()?;
+        // RFC 7515 forbids ignoring a critical extension, and none is supported.
         let header: Value = serde_json::from_slice(&decode(text.split('.').next()?)?).ok()?;
         header.get("crit").is_none().then_some(Self { text, header: token.header, claims: token.claims })
     }
@@ -81,17 +74,26 @@ impl<'a> Token<'a> {
         // Some providers pad their keys, with `=` or with leading zeros.
         let field = |name: &str| key[name].as_str().map(|text| text.trim_end_matches('='));
         let number = |name| Some(decode(field(name)?)?.into_iter().skip_while(|byte| *byte == 0).collect::<Vec<_>>());
-        let key = match alg {
-            Algorithm::RS256
-            | Algorithm::RS384
-            | Algorithm::RS512
-            | Algorithm::PS256
-            | Algorithm::PS384
-            | Algorithm::PS512 => DecodingKey::from_rsa_raw_components(&number("n")?, &number("e")?),
-            Algorithm::ES256 | Algorithm::ES384 => DecodingKey::from_ec_components(field("x")?, field("y")?).ok()?,
-            _ => return None,
+        // jsonwebtoken would need a second cryptography library to verify the signature.
+        let (message, proof) = self.text.rsplit_once('.')?;
+        let (message, proof) = (message.as_bytes(), decode(proof)?);
+        let rsa =
+            |scheme| RsaPublicKeyComponents { n: number("n")?, e: number("e")? }.verify(scheme, message, &proof).ok();
+        let ecdsa = |scheme| {
+            let point = [vec![UNCOMPRESSED_POINT], decode(field("x")?)?, decode(field("y")?)?].concat();
+            UnparsedPublicKey::new(scheme, point).verify(message, &proof).ok()
         };
-        jsonwebtoken::decode::<Value>(self.text, &key, &validation(*alg)).is_ok().then_some(())
+        match alg {
+            Algorithm::RS256 => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
+            Algorithm::RS384 => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
+            Algorithm::RS512 => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
+            Algorithm::PS256 => rsa(&signature::RSA_PSS_2048_8192_SHA256),
+            Algorithm::PS384 => rsa(&signature::RSA_PSS_2048_8192_SHA384),
+            Algorithm::PS512 => rsa(&signature::RSA_PSS_2048_8192_SHA512),
+            Algorithm::ES256 => ecdsa(&signature::ECDSA_P256_SHA256_FIXED),
+            Algorithm::ES384 => ecdsa(&signature::ECDSA_P384_SHA384_FIXED),
+            _ => None,
+        }
     }
 
     /// Checks the lifetime and the audience of a token with a valid signature. `now` is in seconds since 1970.

@@ -302,7 +302,7 @@ impl Buckets {
         let (table, index_pool) = (Table::new(&pools.meta, "buckets", &SCHEMA), pools.index.clone());
         table.refresh().await?;
         let clock = index_pool.cluster().clock().await?;
-        let [cleanup, lifecycle] = [b'q', b'y'].map(|prefix| Queue::new(table.clone(), prefix, clock.clone()));
+        let [cleanup, lifecycle] = b"qy".map(|prefix| Queue::new(table.clone(), prefix, clock.clone()));
         Ok(Self { table, index_pool, intents, cache: Mutex::default(), fills: Fills::default(), cleanup, lifecycle })
     }
 

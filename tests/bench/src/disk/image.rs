@@ -109,8 +109,8 @@ impl Filesystem for Image {
         self.submit(Operation::Flush, 0, 0, Box::new(move || reply.ok()));
     }
 
-    fn fallocate(&self, _: &Request, _: INodeNo, _: FileHandle, offset: u64, length: u64, mode: i32, reply: ReplyEmpty) {
-        match fallocate(&self.file, FallocateFlags::from_bits_retain(mode), offset.cast_signed(), length.cast_signed()) {
+    fn fallocate(&self, _: &Request, _: INodeNo, _: FileHandle, offset: u64, length: u64, mode: fuser::FallocateFlags, reply: ReplyEmpty) {
+        match fallocate(&self.file, FallocateFlags::from_bits_retain(mode.bits()), offset.cast_signed(), length.cast_signed()) {
             Ok(()) => reply.ok(),
             Err(errno) => reply.error(Errno::from_i32(errno as i32)),
         }

@@ -172,7 +172,7 @@ fn an_object_survives_the_loss_of_any_one_osd_whichever_osds_its_write_has_reach
         // The bits of `missed` are positions in the acting set. The primary always has the write.
         for (missed, lost) in (2..1 << size).step_by(2).flat_map(|missed| (0..size).map(move |lost| (missed, lost))) {
             let mut script = start();
-            let (acting, [old, new]) = (script.acting(), [b'o', b'n'].map(|byte| vec![byte; 16 << 10]));
+            let (acting, [old, new]) = (script.acting(), b"on".map(|byte| vec![byte; 16 << 10]));
             script.write("object", old.clone());
             let cut_off = Vec::from_iter((0..size).filter(|at| missed >> at & 1 == 1).map(|at| acting[at]));
             script.drop_messages(move |to, body| cut_off.contains(&to) && matches!(body, PgBody::Replicate(_)));

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use smallvec::smallvec;
 use types::{CompressionAlgorithm, ObjectId, ObjectName, PoolId, ShardId, SnapshotId};
 
 use super::{
@@ -120,14 +119,9 @@ fn superblock_and_journal_group() {
             KeyChange::Delete { key: Bytes::from_static(b"b") },
             KeyChange::DeleteRange { begin: Bytes::from_static(b"c"), end: Bytes::from_static(b"d") },
         ]),
-        units: smallvec![JournaledUnit {
-            place: 77,
-            crc: 3,
-            data: Bytes::from(vec![5; 4096]),
-            is_new: false,
-            version: 0,
-        }],
-        runs: smallvec![Arc::new(DirectRun { place: 100, crcs: smallvec![1, 2], data: Pieces::default() })],
+        units: [JournaledUnit { place: 77, crc: 3, data: Bytes::from(vec![5; 4096]), is_new: false, version: 0 }]
+            .into(),
+        runs: [Arc::new(DirectRun { place: 100, crcs: [1, 2].into(), data: Pieces::default() })].into(),
         ..Record::default()
     };
     let records = [record];

@@ -153,7 +153,7 @@ async fn follow_size(image: &Image, driver: Driver, mapping: &Mapping) -> std::c
         }
         if image.changed(revision).await.is_err() {
             // The image is closed or fenced, which the requests report.
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

@@ -10,7 +10,7 @@ const LIMIT: Duration = Duration::from_secs(60);
 /// The test's server acts as the proxy, so the client resolves no name.
 fn client_behind(server: &ScriptedServer) -> S3Client {
     let url = Url::parse("http://s3.test:9000").unwrap();
-    let route = Route::to(&url, &Matcher::builder().all(server.url.clone()).build()).unwrap();
+    let route = Route::to(&url, &Matcher::builder().all(server.url.clone()).build_strict().unwrap()).unwrap();
     let key = Credentials { access_key: "a".into(), secret_key: "s".into(), session_token: None };
     S3Client {
         http: Arc::new(Client::on_route(&url, Trust::none().unwrap(), route)),

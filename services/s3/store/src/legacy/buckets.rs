@@ -78,7 +78,7 @@ impl Buckets {
     /// Removes shards that list nothing, and the records about them.
     pub async fn forget_shards(&self, shards: &Shards) -> Result<()> {
         shards.remove().await?;
-        self.table.single.omap_remove([b'n', b'r', b'l', b'v'].map(|letter| id_key(letter, shards.bucket()))).await
+        self.table.single.omap_remove(b"nrlv".map(|letter| id_key(letter, shards.bucket()))).await
     }
 
     async fn replace(&self, old: &Bucket, new: &Bucket) -> Result<bool> {
