@@ -3,7 +3,7 @@
 name: ika
 services:
   ika:
-    image: localhost/ika:0.1.6
+    image: localhost/ika:0.1.7
     command: [server, /data]
     environment:
       # Without both variables, the first start generates keys and prints them: `docker compose logs`.

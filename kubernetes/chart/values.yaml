@@ -1,6 +1,6 @@
 # An image with the programs `ika` and `ika-operator` on its PATH. This is the tag of `./dev image`; no registry has it.
 # See docs/operating/install.md#the-container-image.
-image: localhost/ika:0.1.6
+image: localhost/ika:0.1.7
 imagePullSecrets: []
 
 operator:

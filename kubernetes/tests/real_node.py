@@ -16,7 +16,7 @@ from control_plane import wait_for
 HERE = Path(__file__).resolve().parent
 NAME = "real"
 # The images that the chart and the example name, and two that replace upstream images.
-IKA, BUSYBOX = "localhost/ika:0.1.6", "docker.io/library/busybox:1.37"
+IKA, BUSYBOX = "localhost/ika:0.1.7", "docker.io/library/busybox:1.37"
 PAUSE, REGISTRAR = "localhost/pause:1", "localhost/registrar:1"
 POD_SUBNET = "172.16.0.0/24"
 # An empty disk, for an OSD.
