@@ -11,9 +11,11 @@ mod first_election;
 mod handover;
 mod key_values;
 mod log_store;
+mod messages;
 mod network;
 mod raft;
 mod replicator;
+mod snapshot_transfer;
 mod stall;
 mod state_machine;
 mod sync_mark;
@@ -40,8 +42,8 @@ pub(crate) use sync_mark::SYNC_MARK_FILE;
 pub(crate) use {
     key_values::{Change, Durability, Family, KeyValues, Look},
     log_store::LogStore,
-    raft::{LogEntry, Response, Types},
-    state_machine::StateMachine,
+    raft::{LogId, StoredMembership, Types},
+    state_machine::{Observer, StateMachine},
 };
 
 /// Who leads, as far as this monitor knows.

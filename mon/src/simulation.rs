@@ -210,7 +210,7 @@ fn a_monitor_that_starts_leaves_the_leader_alone() {
     });
 }
 
-/// Round trips near the heartbeat interval make the library cancel and repeat its calls while large entries are under way.
+/// Round trips near the heartbeat interval delay the calls while large entries are under way.
 #[test]
 fn large_entries_reach_followers_and_a_newcomer_over_a_slow_network() {
     for_each_seed(1..2, |seed| {
@@ -303,7 +303,7 @@ async fn check_leader_stays<T>(world: &World, work: impl Future<Output = Result<
     }
 }
 
-/// The library cancels an append after 250 ms, so it receives few of these replies.
+/// An append times out after 375 ms, so the library receives few of these replies.
 #[test]
 fn a_leader_stays_while_replies_are_late() {
     for_each_seed(0..count(3, 60), |seed| {

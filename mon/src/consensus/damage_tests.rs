@@ -5,8 +5,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use futures::StreamExt;
 use openraft::{
-    RaftSnapshotBuilder, Vote,
+    RaftLogReader, RaftSnapshotBuilder, Vote,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
     testing::blank_ent,
 };
@@ -118,7 +119,7 @@ async fn a_store_without_a_mark_opens_unless_a_checksum_fails() {
 async fn a_slow_local_snapshot_does_not_replace_a_newer_one_from_the_leader() {
     let (leader, follower) = (Written::new().await, Written::new().await);
     let machine = |written: &Written| StateMachine::load(LogStore::open(&written.store()).unwrap()).unwrap();
-    let entries = |count| (0..count).map(|index| blank_ent::<Types>(1, 1, index));
+    let entries = |count| futures::stream::iter(0..count).map(|index| Ok((blank_ent::<Types>(1, 1, index), None)));
     let mut ahead = machine(&leader);
     ahead.apply(entries(9)).await.unwrap();
     let newer = ahead.get_snapshot_builder().await.build_snapshot().await.unwrap();

@@ -10,7 +10,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use openraft::{BasicNode, Raft, StoredMembership, Vote};
+use openraft::async_runtime::WatchReceiver;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::MonId;
@@ -19,7 +19,7 @@ use super::{
     Standing,
     first_election::{Claim, FirstElection, Prospect},
     network::{Connection, Network},
-    raft::{QUORUM_LOST_AFTER, Types, wait_while_alone},
+    raft::{QUORUM_LOST_AFTER, Raft, StoredMembership, Vote, wait_while_alone},
 };
 
 /// The method that carries a [`Keepalive`], and returns whether the receiver follows it. The number is the version of
@@ -38,22 +38,20 @@ const KEEPALIVES_MAX: Duration = Duration::from_secs(5);
 /// A leader's call to a voter while acknowledgements are missing.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Keepalive {
-    pub vote: Vote<u64>,
+    pub vote: Vote,
     /// Whether it stands in for a heartbeat. Otherwise it only asks whether the leader's appends still arrive.
     pub renews: bool,
 }
 
-type Membership = StoredMembership<u64, BasicNode>;
-
 /// Whether these monitors are a majority of the voters, of both sets during a change of membership.
-pub(super) fn is_majority(membership: &Membership, monitors: &BTreeSet<u64>) -> bool {
+pub(super) fn is_majority(membership: &StoredMembership, monitors: &BTreeSet<u64>) -> bool {
     let voter_sets = membership.membership().get_joint_config();
     voter_sets.iter().all(|voters| voters.intersection(monitors).count() * 2 > voters.len())
 }
 
 /// Whether a voter follows this leader. Sends a keepalive in each interval until the first reply or [`REPLY_TIMEOUT`],
 /// so that one late message neither starves the voter nor counts as its refusal.
-async fn follows(connection: Connection, vote: Vote<u64>, renews_until: Instant) -> bool {
+async fn follows(connection: Connection, vote: Vote, renews_until: Instant) -> bool {
     let connection = &connection;
     let delays = (0..).map(|number| KEEPALIVE_INTERVAL * number).take_while(|delay| *delay < REPLY_TIMEOUT);
     let call = |delay: Duration| async move {
@@ -68,7 +66,7 @@ async fn follows(connection: Connection, vote: Vote<u64>, renews_until: Instant)
 /// The task that controls elections.
 pub(super) struct Elections {
     pub id: MonId,
-    pub raft: Raft<Types>,
+    pub raft: Raft,
     pub network: Network,
     pub first_election: Arc<FirstElection>,
     pub standing: watch::Receiver<Standing>,
@@ -111,8 +109,8 @@ impl Elections {
         let mut confirmed_at = Instant::now();
         loop {
             platform::pause(KEEPALIVE_INTERVAL).await;
-            let vote = self.raft.metrics().borrow().vote;
-            let leads = self.raft.metrics().borrow().state.is_leader();
+            let vote = self.raft.metrics().borrow_watched().vote;
+            let leads = self.raft.metrics().borrow_watched().state.is_leader();
             let is_followed = if !leads || self.is_acknowledged() {
                 confirmed_at = Instant::now();
                 true
@@ -139,8 +137,8 @@ impl Elections {
         is_majority(&self.membership(), &acknowledging)
     }
 
-    fn membership(&self) -> Arc<Membership> {
-        Arc::clone(&self.raft.metrics().borrow().membership_config)
+    fn membership(&self) -> Arc<StoredMembership> {
+        Arc::clone(&self.raft.metrics().borrow_watched().membership_config)
     }
 
     /// Calls the other voters. Returns as soon as a majority agrees, counting this monitor; the other calls continue.

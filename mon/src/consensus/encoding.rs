@@ -1,4 +1,4 @@
-//! Bytes of what the consensus library keeps and sends: a version, then the library's own value in postcard.
+//! Bytes of what the consensus library keeps and sends: a version, then the value in postcard.
 
 use serde::{Serialize, de::DeserializeOwned};
 use types::{RecordFormat, Result};

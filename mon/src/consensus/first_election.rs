@@ -17,7 +17,6 @@ use std::{
     time::Duration,
 };
 
-use openraft::LogId;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Notify,
@@ -25,7 +24,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use super::network::Connection;
+use super::{network::Connection, raft::LogId};
 
 /// For the others to answer. One that is down must not hold up those that are there.
 const ANSWER_WITHIN: Duration = Duration::from_millis(500);
@@ -36,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Claim {
     /// The end of its log.
-    pub last: Option<LogId<u64>>,
+    pub last: Option<LogId>,
     pub member: u64,
 }
 

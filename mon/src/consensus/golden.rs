@@ -1,17 +1,14 @@
 //! The bytes of Raft values as the first release stores and sends them.
 //!
-//! These are the library's own types in a format without field names, so a library upgrade can change them unnoticed.
+//! Many are the library's own types in a format without field names, so a library upgrade can change them unnoticed.
 //! Never update the golden file: monitors of different releases exchange these bytes and read them from disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use openraft::{
-    BasicNode, CommittedLeaderId, EntryPayload, LogId, Membership, SnapshotSegmentId, StoredMembership, Vote,
-    error::SnapshotMismatch,
-    raft::{
-        AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
-        VoteResponse,
-    },
+    BasicNode, EntryPayload, Membership,
+    raft::{AppendEntriesRequest, VoteResponse},
+    testing::log_id,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use types::{MonGroup, Uuid};
@@ -19,8 +16,9 @@ use types::{MonGroup, Uuid};
 use super::{
     encoding::{decode, encode},
     first_election::{Claim, Prospect},
-    network::{Addressee, HostReport, SnapshotReply},
-    raft::{LogEntry, Payload, Types},
+    messages::{AppendReply, SnapshotChunk, SnapshotOffset, SnapshotReply, VoteCall},
+    network::{Addressee, HostReport},
+    raft::{LogEntry, Payload, StoredMembership, Types, Vote},
     state_machine::Meta,
 };
 
@@ -32,9 +30,9 @@ fn line<T: Serialize + DeserializeOwned>(name: &str, value: &T) -> String {
 
 #[test]
 fn raft_values_keep_the_bytes_of_the_first_release() {
-    let (vote, position) = (Vote::new_committed(7, 2), LogId::new(CommittedLeaderId::new(6, 3), 300));
+    let (vote, position) = (Vote::new_committed(7, 2), log_id::<Types>(6, 3, 300));
     let nodes: BTreeMap<u64, BasicNode> = (1..=4).map(|id| (id, BasicNode::new(format!("[::1]:330{id}")))).collect();
-    let membership = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes);
+    let membership = Membership::new(vec![BTreeSet::from([1, 2]), BTreeSet::from([2, 3])], nodes).unwrap();
     let entry = |payload| LogEntry { log_id: position, payload };
     let normal = entry(EntryPayload::Normal(Payload(vec![1, 1, 200])));
     let meta = Meta {
@@ -45,12 +43,12 @@ fn raft_values_keep_the_bytes_of_the_first_release() {
     let to = Addressee { group: MonGroup(Uuid([8; 16])), member: 4 };
     let entries = vec![normal.clone()];
     let append = AppendEntriesRequest::<Types> { vote, prev_log_id: Some(position), entries, leader_commit: None };
-    let chunk = InstallSnapshotRequest::<Types> { vote, meta: meta.clone(), offset: 9, data: vec![5], done: true };
-    let segment = |offset| SnapshotSegmentId { id: "id".to_owned(), offset };
+    let chunk = SnapshotChunk { vote, meta: meta.clone(), offset: 9, data: vec![5], is_last: true };
+    let segment = |offset| SnapshotOffset { id: "id".to_owned(), offset };
     let claim = Claim { last: Some(position), member: 2 };
     let written = [
         line("vote", &vote),
-        line("vote_uncommitted", &Vote::<u64>::new(7, 2)),
+        line("vote_uncommitted", &Vote::new(7, 2)),
         line("committed", &Some(position)),
         line("purged", &position),
         line("entry_blank", &entry(EntryPayload::Blank)),
@@ -58,14 +56,14 @@ fn raft_values_keep_the_bytes_of_the_first_release() {
         line("entry_membership", &entry(EntryPayload::Membership(membership))),
         line("snapshot_meta", &meta),
         line("append_call", &(to, append)),
-        line("append_success", &AppendEntriesResponse::<u64>::Success),
-        line("append_conflict", &AppendEntriesResponse::<u64>::Conflict),
-        line("append_higher_vote", &AppendEntriesResponse::HigherVote(vote)),
-        line("vote_call", &(to, VoteRequest::new(vote, Some(position)))),
-        line("vote_reply", &VoteResponse { vote, vote_granted: true, last_log_id: Some(position) }),
+        line("append_success", &AppendReply::Success),
+        line("append_conflict", &AppendReply::Conflict),
+        line("append_higher_vote", &AppendReply::HigherVote(vote)),
+        line("vote_call", &(to, VoteCall { vote, last_log_id: Some(position) })),
+        line("vote_reply", &VoteResponse::<Types> { vote, vote_granted: true, last_log_id: Some(position) }),
         line("snapshot_call", &(to, chunk)),
-        line("snapshot_taken", &SnapshotReply::Taken(InstallSnapshotResponse { vote })),
-        line("snapshot_mismatch", &SnapshotReply::Mismatch(SnapshotMismatch { expect: segment(0), got: segment(9) })),
+        line("snapshot_taken", &SnapshotReply::Taken(vote)),
+        line("snapshot_mismatch", &SnapshotReply::Mismatch { expected: segment(0), received: segment(9) }),
         line("prospect_call", &(to, claim)),
         line("prospect_replies", &[Prospect::Led, Prospect::Unsettled, Prospect::Waiting(claim)]),
         line("host_reply", &HostReport { wall_ms: 1000, free_bytes: 1 << 30 }),

@@ -1,8 +1,8 @@
 //! A monitor whose disk is much slower than the others' gives up the leadership and does not seek it (decision 0561).
 //!
-//! Owns: the recent sync times, and the comparison with the other voters. Does not know: votes. The library cannot
-//! transfer leadership, so the leader stops sending appends and the others elect a successor as after a partition. A
-//! mistake here therefore costs time and nothing else.
+//! Owns: the recent sync times, and the comparison with the other voters. Does not know: votes. Monitors of
+//! earlier releases do not know the library's leadership transfer, so the leader stops sending appends and the others
+//! elect a successor as after a partition. A mistake here therefore costs time and nothing else.
 //!
 //! Invariants
 //! 1. A monitor gives way only while faster voters reply and form a majority without it.
@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use openraft::Raft;
+use openraft::async_runtime::WatchReceiver;
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 use types::MonId;
 
@@ -23,7 +23,7 @@ use super::{
     Standing,
     elections::is_majority,
     network::Network,
-    raft::{Types, wait_while_alone},
+    raft::{Raft, wait_while_alone},
 };
 
 /// The method that returns [`SyncTimes::longest_ms`]. The number is the version of the format.
@@ -75,7 +75,7 @@ impl SyncTimes {
 /// The task that keeps a slow monitor out of the leadership.
 pub(super) struct Handover {
     pub id: MonId,
-    pub raft: Raft<Types>,
+    pub raft: Raft,
     pub network: Network,
     pub sync_times: Arc<SyncTimes>,
     pub standing: watch::Receiver<Standing>,
@@ -115,7 +115,7 @@ impl Handover {
             return None;
         }
         let own = self.sync_times.slow_median()?;
-        let stored = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let mut calls = JoinSet::new();
         for (id, node) in stored.membership().nodes().filter(|(id, _)| **id != self.id.0) {
             let connection = self.network.connect(*id, node);

@@ -9,11 +9,14 @@
 //! 3. The log has no hole: what is truncated or purged goes in one batch.
 //! 4. An entry is purged only when a snapshot that covers it is synced.
 //! 5. A snapshot never replaces a newer one, and is read together with its own description.
+//! 6. An append returns only after its sync. The library applies and replicates entries as soon as it returns, so the
+//!    stored commit position never passes the end of the synced log.
 //!
 //! After a crash: what was synced is there, perhaps with more entries behind it; the library sorts out which count.
 
 use std::{
     fmt::Debug,
+    io,
     ops::{Bound, ControlFlow, RangeBounds},
     path::Path,
     sync::Arc,
@@ -21,8 +24,8 @@ use std::{
 
 use bytes::Bytes;
 use openraft::{
-    AnyError, LogId, LogState, OptionalSend, RaftLogReader, StorageError, StorageIOError, Vote,
-    storage::{LogFlushed, RaftLogStorage},
+    LogIdOptionExt, LogState, OptionalSend, RaftLogReader,
+    storage::{IOFlushed, RaftLogStorage},
 };
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{
@@ -36,7 +39,7 @@ use super::{
     encoding::{decode, encode},
     handover::SyncTimes,
     key_values::{Change, Durability, Family, KeyValues},
-    raft::{LogEntry, Types},
+    raft::{LogEntry, LogId, Types, Vote},
     state_machine::Meta,
 };
 
@@ -51,8 +54,6 @@ const SNAPSHOT: &[u8] = b"snapshot";
 const ENTRIES_READ_MAX: u64 = 32;
 const ENTRIES_READ_BYTES: usize = 256 << 10;
 
-type StoreResult<T> = std::result::Result<T, StorageError<u64>>;
-
 /// Log, vote and snapshot in a key/value store.
 #[derive(Debug, Clone)]
 pub(crate) struct LogStore {
@@ -66,10 +67,6 @@ pub(crate) struct LogStore {
 
 /// The last index that a synced snapshot covers, or why there will be no more snapshots.
 type Covered = Result<Option<u64>>;
-
-pub(super) fn any(error: &Error) -> AnyError {
-    AnyError::new(error)
-}
 
 fn put_meta(key: &'static [u8], value: impl Into<Bytes>) -> Change {
     Change::Put(Family::Meta, Bytes::from_static(key), value.into())
@@ -162,6 +159,12 @@ impl LogStore {
         self.disk.write(vec![put_meta(key, encode(value)?)], durability).await
     }
 
+    /// Removes the entry at `index` and all later ones.
+    pub(super) async fn truncate_from(&self, index: u64) -> Result<()> {
+        let cut = Change::DeleteRange(Family::Log, entry_key(index), entry_key(u64::MAX));
+        self.disk.write(vec![cut], Durability::Synced).await
+    }
+
     /// Entries from `begin` up to before `end`; ends earlier when they have more than so many bytes.
     pub(super) fn entries(&self, begin: u64, end: Option<u64>, bytes_max: usize) -> Result<Vec<LogEntry>> {
         let mut bytes = 0;
@@ -184,7 +187,7 @@ impl RaftLogReader<Types> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
-    ) -> StoreResult<Vec<LogEntry>> {
+    ) -> io::Result<Vec<LogEntry>> {
         let begin = match range.start_bound() {
             Bound::Included(index) => *index,
             Bound::Excluded(index) => index + 1,
@@ -195,95 +198,84 @@ impl RaftLogReader<Types> for LogStore {
             Bound::Excluded(index) => Some(*index),
             Bound::Unbounded => None,
         };
-        self.entries(begin, end, usize::MAX).map_err(|error| StorageIOError::read_logs(any(&error)).into())
+        self.entries(begin, end, usize::MAX).map_err(io::Error::other)
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> StoreResult<Vec<LogEntry>> {
+    async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
+        self.get_value(VOTE, "vote").map_err(io::Error::other)
+    }
+
+    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let end = end.min(start.saturating_add(ENTRIES_READ_MAX));
-        self.entries(start, Some(end), ENTRIES_READ_BYTES)
-            .map_err(|error| StorageIOError::read_logs(any(&error)).into())
+        self.entries(start, Some(end), ENTRIES_READ_BYTES).map_err(io::Error::other)
     }
 }
 
 impl RaftLogStorage<Types> for LogStore {
     type LogReader = Self;
 
-    async fn get_log_state(&mut self) -> StoreResult<LogState<Types>> {
+    async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let read = || -> Result<LogState<Types>> {
-            let purged: Option<LogId<u64>> = self.get_value(PURGED, "purged position")?;
+            let purged: Option<LogId> = self.get_value(PURGED, "purged position")?;
             let last: Option<LogEntry> =
                 self.disk.last(Family::Log)?.map(|bytes| decode(&bytes, "log entry")).transpose()?;
             let last = last.map(|entry| entry.log_id);
             Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
         };
-        read().map_err(|error| StorageIOError::read_logs(any(&error)).into())
+        read().map_err(io::Error::other)
     }
 
     async fn get_log_reader(&mut self) -> Self {
         self.clone()
     }
 
-    async fn save_vote(&mut self, vote: &Vote<u64>) -> StoreResult<()> {
-        self.set_value(VOTE, vote, Durability::Synced)
-            .await
-            .map_err(|error| StorageIOError::write_vote(any(&error)).into())
+    async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        self.set_value(VOTE, vote, Durability::Synced).await.map_err(io::Error::other)
     }
 
-    async fn read_vote(&mut self) -> StoreResult<Option<Vote<u64>>> {
-        self.get_value(VOTE, "vote").map_err(|error| StorageIOError::read_vote(any(&error)).into())
-    }
-
-    async fn save_committed(&mut self, committed: Option<LogId<u64>>) -> StoreResult<()> {
+    async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         // Not synced: an older position after a crash only means that fewer entries are applied at once on start.
         let written = self.set_value(COMMITTED, &committed, Durability::Buffered).await;
-        written.map_err(|error| StorageIOError::write(any(&error)).into())
+        written.map_err(io::Error::other)
     }
 
-    async fn read_committed(&mut self) -> StoreResult<Option<LogId<u64>>> {
-        let committed: Result<Option<Option<LogId<u64>>>> = self.get_value(COMMITTED, "committed position");
-        committed.map(Option::flatten).map_err(|error| StorageIOError::read(any(&error)).into())
+    async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
+        let committed: Result<Option<Option<LogId>>> = self.get_value(COMMITTED, "committed position");
+        committed.map(Option::flatten).map_err(io::Error::other)
     }
 
-    async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> StoreResult<()>
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<Types>) -> io::Result<()>
     where
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
         let mut changes = Vec::new();
         for entry in entries {
-            let bytes = encode(&entry).map_err(|error| StorageIOError::write_log_entry(entry.log_id, any(&error)))?;
+            let bytes = encode(&entry).map_err(io::Error::other)?;
             changes.push(Change::Put(Family::Log, entry_key(entry.log_id.index), bytes.into()));
         }
         let began = Instant::now();
-        match self.disk.write(changes, Durability::Synced).await {
-            Ok(()) => {
-                self.sync_times.note(began.elapsed());
-                callback.log_io_completed(Ok(()));
-                Ok(())
-            }
-            Err(error) => {
-                callback.log_io_completed(Err(std::io::Error::other(error.clone())));
-                Err(StorageIOError::write_logs(any(&error)).into())
-            }
+        let written = self.disk.write(changes, Durability::Synced).await;
+        if written.is_ok() {
+            self.sync_times.note(began.elapsed());
         }
+        callback.io_completed(written.clone().map_err(io::Error::other));
+        written.map_err(io::Error::other)
     }
 
-    async fn truncate(&mut self, log_id: LogId<u64>) -> StoreResult<()> {
-        let cut = Change::DeleteRange(Family::Log, entry_key(log_id.index), entry_key(u64::MAX));
-        let written = self.disk.write(vec![cut], Durability::Synced).await;
-        written.map_err(|error| StorageIOError::write_logs(any(&error)).into())
+    async fn truncate_after(&mut self, last_kept: Option<LogId>) -> io::Result<()> {
+        self.truncate_from(last_kept.next_index()).await.map_err(io::Error::other)
     }
 
-    async fn purge(&mut self, log_id: LogId<u64>) -> StoreResult<()> {
-        // The library purges while the snapshot of the leader that shall replace the log is still being written.
+    async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
+        // The snapshot from the leader that replaces the log may not be synced yet.
         let is_decided = |covered: &Covered| covered.as_ref().map_or(true, |through| *through >= Some(log_id.index));
         let covered = self.covered.subscribe().wait_for(is_decided).await.map(|covered| covered.clone());
         if let Ok(Err(error)) = covered {
-            return Err(StorageIOError::write_logs(any(&error)).into());
+            return Err(io::Error::other(error));
         }
-        let purged = encode(&log_id).map_err(|error| StorageIOError::write_logs(any(&error)))?;
+        let purged = encode(&log_id).map_err(io::Error::other)?;
         let cut = Change::DeleteRange(Family::Log, entry_key(0), entry_key(log_id.index + 1));
-        let written = self.disk.write(vec![put_meta(PURGED, purged), cut], Durability::Synced).await;
-        written.map_err(|error| StorageIOError::write_logs(any(&error)).into())
+        self.disk.write(vec![put_meta(PURGED, purged), cut], Durability::Synced).await.map_err(io::Error::other)
     }
 }

@@ -16,11 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use openraft::{
-    BasicNode, LogId, Vote,
-    error::SnapshotMismatch,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotResponse},
-};
+use openraft::{BasicNode, raft::AppendEntriesRequest};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::Instant};
 use types::{Error, MonGroup, MonId, Result};
@@ -29,7 +25,8 @@ use wire::{ControlReply, ControlRequest};
 use super::{
     encoding::{decode, encode},
     first_election::{Claim, Prospect},
-    raft::Types,
+    messages::AppendReply,
+    raft::{LogId, Types, Vote},
 };
 use crate::calls::Calls;
 
@@ -65,13 +62,6 @@ impl Addressee {
     }
 }
 
-/// What the other side says to a piece of a snapshot.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) enum SnapshotReply {
-    Taken(InstallSnapshotResponse<u64>),
-    Mismatch(SnapshotMismatch),
-}
-
 /// What a member says of its host.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct HostReport {
@@ -94,13 +84,14 @@ pub(super) struct Contacts {
     addresses: Mutex<BTreeMap<u64, (SocketAddr, Instant)>>,
     /// The term whose leadership this monitor is handing over, and the end of the attempt.
     silence: Mutex<Option<(u64, Instant)>>,
+    is_stopped: watch::Sender<bool>,
 }
 
 /// What a leader knows about a follower's log.
 #[derive(Debug, Clone, Copy)]
 enum FollowerLog {
     /// The follower acknowledged this position to the leader with this vote.
-    Acknowledged(Vote<u64>, Option<LogId<u64>>),
+    Acknowledged(Vote, Option<LogId>),
     /// The follower lost entries that it had acknowledged.
     Lost,
 }
@@ -145,6 +136,11 @@ impl Contacts {
     pub fn is_silent_in(&self, term: u64) -> bool {
         let silence = *self.silence.lock().unwrap_or_else(PoisonError::into_inner);
         silence.is_some_and(|(silent, until)| silent == term && Instant::now() < until)
+    }
+
+    /// Ends the appends that are under way, and refuses later ones.
+    pub fn stop(&self) {
+        self.is_stopped.send_replace(true);
     }
 
     pub fn note_leader(&self) {
@@ -226,8 +222,14 @@ impl Connection {
         self.to.member
     }
 
+    /// Resolves after [`Contacts::stop`].
+    pub async fn stopped(&self) {
+        let mut is_stopped = self.contacts.is_stopped.subscribe();
+        is_stopped.wait_for(|is_stopped| *is_stopped).await.map(drop).expect("the sender is part of `self`");
+    }
+
     /// Sends entries or a heartbeat, and checks that the follower still has what it acknowledged to this leader.
-    pub async fn append(&self, rpc: &AppendEntriesRequest<Types>, ttl: Duration) -> Result<AppendEntriesResponse<u64>> {
+    pub async fn append(&self, rpc: &AppendEntriesRequest<Types>, ttl: Duration) -> Result<AppendReply> {
         if self.contacts.is_silent_in(rpc.vote.leader_id.term) {
             return Err(Error::retry("this monitor is handing over the leadership"));
         }
@@ -242,18 +244,17 @@ impl Connection {
         let response = self.call(APPEND, rpc, ttl).await?;
         self.contacts.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).insert(member, Instant::now());
         match response {
-            AppendEntriesResponse::Success => {
-                let position = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                self.contacts.note_log(member, FollowerLog::Acknowledged(rpc.vote, position));
+            AppendReply::Success => {
+                self.contacts.note_log(member, FollowerLog::Acknowledged(rpc.vote, rpc.last_log_id()));
             }
-            AppendEntriesResponse::Conflict if rpc.prev_log_id <= acknowledged => {
+            AppendReply::Conflict if rpc.prev_log_id <= acknowledged => {
                 tracing::error!(member, "a monitor has lost log entries that it acknowledged and must be replaced");
                 self.contacts.note_log(member, FollowerLog::Lost);
                 return Err(self.report_loss(ttl).await);
             }
             _ => {}
         }
-        if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+        if !matches!(response, AppendReply::HigherVote(_)) {
             self.contacts.note_followed(member, (rpc.vote.leader_id.term, sent));
         }
         Ok(response)

@@ -7,7 +7,7 @@ mod addresses;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Cursor,
+    fmt, io,
     net::SocketAddr,
     path::Path,
     sync::Arc,
@@ -17,11 +17,12 @@ use std::{
 use bytes::Bytes;
 use mon_state::{Applied, Learner, Members, MembershipStep, Outcome, Vitals};
 use openraft::{
-    BasicNode, ChangeMembers, Config, EntryPayload, Raft, RaftLogReader, RaftMetrics, SnapshotPolicy, StorageError,
-    Vote,
-    error::{InstallSnapshotError, RaftError},
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
+    BasicNode, ChangeMembers, Config, EntryPayload, RaftLogReader, ReadPolicy, SnapshotPolicy,
+    async_runtime::WatchReceiver,
+    errors::{ClientWriteError, ForwardReason, RaftError},
+    raft::{AppendEntriesRequest, VoteRequest},
     storage::{RaftLogStorage, RaftStateMachine},
+    type_config::alias,
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -38,10 +39,11 @@ use super::{
     first_election::{Claim, FirstElection, Prospect},
     handover::{Handover, SYNC_TIME, SyncTimes},
     log_store::LogStore,
+    messages::{AppendReply, SnapshotReply, VoteCall},
     network::{
-        APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, LOST, Network, PROSPECT, SNAPSHOT,
-        SnapshotReply, VOTE,
+        APPEND, Addressee, Connection, Contacts, DISMISSED, HOST, HostReport, LOST, Network, PROSPECT, SNAPSHOT, VOTE,
     },
+    snapshot_transfer::SnapshotReceiver,
     stall::Stall,
     state_machine::{SharedState, StateMachine},
 };
@@ -50,10 +52,6 @@ use crate::{calls::Calls, data_folder::Seat, host::Host, settings::Timing};
 /// Of the entries between two snapshots, one in so many stays behind the newest one, so that a follower that was away for
 /// a moment needs no snapshot.
 const ENTRIES_KEPT_DIVISOR: u64 = 5;
-/// Bytes of a snapshot in one message. Small enough to cross a slow link within the timeout.
-const SNAPSHOT_CHUNK_BYTES: u64 = 512 << 10;
-/// For one chunk of a snapshot to arrive and be written.
-const SNAPSHOT_TIMEOUT_MS: u64 = 10_000;
 /// Entries in one call to a follower.
 const ENTRIES_PER_CALL_MAX: u64 = 32;
 /// How often the standing is looked at even when nothing was told.
@@ -81,6 +79,12 @@ const CAUGHT_UP_ENTRIES: u64 = ENTRIES_PER_CALL_MAX;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Payload(pub Vec<u8>);
 
+impl fmt::Display for Payload {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} bytes", self.0.len())
+    }
+}
+
 /// What applying an entry came to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Response {
@@ -96,12 +100,18 @@ openraft::declare_raft_types!(
         R = Response,
         NodeId = u64,
         Node = BasicNode,
-        Entry = openraft::Entry<Types>,
-        SnapshotData = Cursor<Vec<u8>>,
-        AsyncRuntime = openraft::TokioRuntime,
+        // Stored votes and log IDs have this layout, and monitors of every release order them by term, then by node.
+        LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>,
 );
 
-pub(crate) type LogEntry = openraft::Entry<Types>;
+pub(super) type Raft = openraft::Raft<Types, StateMachine>;
+pub(super) type Metrics = openraft::RaftMetrics<Types>;
+pub(super) type Vote = alias::VoteOf<Types>;
+pub(crate) type LogId = alias::LogIdOf<Types>;
+pub(super) type LogEntry = alias::EntryOf<Types>;
+pub(crate) type StoredMembership = alias::StoredMembershipOf<Types>;
+pub(super) type SnapshotMeta = alias::SnapshotMetaOf<Types>;
+pub(super) type Snapshot = alias::SnapshotOf<Types, Bytes>;
 
 /// What a consensus is started with.
 pub(crate) struct RaftSettings {
@@ -119,7 +129,7 @@ pub(crate) struct RaftSettings {
 pub(crate) struct RaftConsensus {
     own: Addressee,
     id: MonId,
-    pub(super) raft: Raft<Types>,
+    pub(super) raft: Raft,
     contacts: Arc<Contacts>,
     client: Arc<dyn Calls>,
     host: Arc<dyn Host>,
@@ -131,6 +141,7 @@ pub(crate) struct RaftConsensus {
     stall: Arc<Stall>,
     first_election: Arc<FirstElection>,
     lost_entries: Notify,
+    snapshots: SnapshotReceiver,
 }
 
 impl RaftConsensus {
@@ -147,19 +158,20 @@ impl RaftConsensus {
     }
 
     /// The same with what is agreed on going to this state machine.
-    pub async fn start_with(settings: RaftSettings, mut machine: impl RaftStateMachine<Types>) -> Result<Self> {
+    pub async fn start_with(settings: RaftSettings, mut machine: StateMachine) -> Result<Self> {
         let config = Config {
             cluster_name: "ika".to_owned(),
-            heartbeat_interval: settings.timing.heartbeat_ms,
+            // Monitors of every release send heartbeats at this rate. It is also the timeout of a small append.
+            heartbeat_interval: settings.timing.heartbeat_ms * 3 / 2,
             election_timeout_min: settings.timing.election_min_ms,
             election_timeout_max: settings.timing.election_max_ms,
-            install_snapshot_timeout: SNAPSHOT_TIMEOUT_MS,
             max_payload_entries: ENTRIES_PER_CALL_MAX,
             snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.entries_per_snapshot),
             max_in_snapshot_log_to_keep: settings.entries_per_snapshot / ENTRIES_KEPT_DIVISOR,
-            snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
             // `Elections` enables them after a pre-vote.
             enable_elect: false,
+            // Monitors of earlier releases do not know the library's own pre-vote.
+            enable_pre_vote: Some(false),
             ..Config::default()
         };
         let config =
@@ -219,6 +231,7 @@ impl RaftConsensus {
             stall,
             first_election,
             lost_entries: Notify::new(),
+            snapshots: SnapshotReceiver::default(),
         };
         if founded {
             consensus.begin_first_election(settings.timing);
@@ -232,7 +245,7 @@ impl RaftConsensus {
 impl RaftConsensus {
     /// Stands for election at once if nobody leads, and not at all while the others say that somebody does.
     fn begin_first_election(&self, timing: Timing) {
-        let membership = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let membership = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let voters = membership.membership().get_joint_config().clone();
         if !membership.voter_ids().any(|voter| voter == self.id.0) {
             return self.first_election.end();
@@ -245,7 +258,7 @@ impl RaftConsensus {
         let (raft, election) = (self.raft.clone(), Arc::clone(&self.first_election));
         tokio::spawn(async move {
             // An error means that the consensus has ended, which its watcher tells.
-            if election.shall_stand(&others, &voters, patience).await && raft.trigger().elect().await.is_ok() {
+            if election.shall_stand(&others, &voters, patience).await && raft.trigger().elect(false).await.is_ok() {
                 tracing::info!("no leader found; starting an election");
             }
             election.end();
@@ -255,7 +268,7 @@ impl RaftConsensus {
     /// All other members that this one knows.
     fn others(&self) -> BTreeMap<u64, BasicNode> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let nodes = metrics.membership_config.membership().nodes();
         nodes.filter(|(id, _)| **id != self.own.member).map(|(id, node)| (*id, node.clone())).collect()
     }
@@ -270,7 +283,7 @@ impl RaftConsensus {
     fn note_leader(&self) {
         self.contacts.note_leader();
         if self.standing.borrow().leader.is_none() && !self.stall.is_stalled(time::Instant::now()) {
-            let next = standing_of(self.id, &self.raft.metrics().borrow(), &self.contacts);
+            let next = standing_of(self.id, &self.raft.metrics().borrow_watched(), &self.contacts);
             tell_standing(&self.standing, next);
         }
     }
@@ -294,10 +307,10 @@ impl RaftConsensus {
     }
 }
 
-/// Has a monitor that starts know of nobody who leads. One that led when it ended would go on in the same term, not knowing what
-/// of its log was agreed on: until the next entry it would answer from a state without the last ones. One that followed would
-/// refuse its vote to everybody as long as it would wait for a leader who has just spoken. Its vote itself stays given.
-async fn forget_leader(store: &mut LogStore) -> std::result::Result<(), StorageError<u64>> {
+/// Makes a starting monitor forget its leader, so that `FirstElection` decides who stands. A former leader would
+/// otherwise start an election at once, and a follower would refuse every vote for the length of a lease. The vote
+/// itself stays given.
+async fn forget_leader(store: &mut LogStore) -> io::Result<()> {
     match store.read_vote().await? {
         Some(vote) if vote.committed => store.save_vote(&Vote { committed: false, ..vote }).await,
         _ => Ok(()),
@@ -305,14 +318,10 @@ async fn forget_leader(store: &mut LogStore) -> std::result::Result<(), StorageE
 }
 
 /// Has a monitor that was about to leave when it ended take part until that is certain. Its log may be the only one with the entry
-/// that leaves it out. With that the library would not let it stand for election, and it would vote for nobody, since all others
+/// that leaves it out. With that it would not stand for election, and it would vote for nobody, since all others
 /// know less: nobody could lead any more (Ongaro's thesis, 4.2.2). Who stays decides on that entry and on all behind it, so
 /// this copy of them counts for nothing and may go.
-pub(super) async fn forget_departure(
-    store: &mut LogStore,
-    machine: &mut impl RaftStateMachine<Types>,
-    id: MonId,
-) -> std::result::Result<(), StorageError<u64>> {
+pub(super) async fn forget_departure(store: &mut LogStore, machine: &mut StateMachine, id: MonId) -> io::Result<()> {
     let (applied, membership) = machine.applied_state().await?;
     let mut votes = membership.membership().voter_ids().any(|voter| voter == id.0);
     let certain = store.read_committed().await?.max(applied);
@@ -327,7 +336,7 @@ pub(super) async fn forget_departure(
             let voted = std::mem::replace(&mut votes, membership.voter_ids().any(|voter| voter == id.0));
             if voted && !votes && Some(entry.log_id) > certain {
                 tracing::info!(position = %entry.log_id, "remaining a voter until the removal of this monitor is committed");
-                return store.truncate(entry.log_id).await;
+                return store.truncate_from(entry.log_id.index).await.map_err(io::Error::other);
             }
         }
     }
@@ -349,7 +358,7 @@ pub(crate) async fn open_store(path: &Path) -> Result<LogStore> {
 
 /// Who leads, by the library's metrics. The library names whoever was elected last: also to a leader that was taken out and
 /// leads no more, and, however long that one has been silent, to somebody who may not vote and never stands for election.
-fn standing_of(id: MonId, metrics: &RaftMetrics<u64, BasicNode>, contacts: &Contacts) -> Standing {
+fn standing_of(id: MonId, metrics: &Metrics, contacts: &Contacts) -> Standing {
     let cut_off = if metrics.current_leader == Some(id.0) {
         // The library's own age of the last acknowledgement stands still while a sync hangs.
         !metrics.state.is_leader() || contacts.is_majority_lost_in(metrics.current_term)
@@ -373,23 +382,23 @@ fn tell_standing(standing: &watch::Sender<Standing>, next: Standing) {
 }
 
 /// Whether this monitor leads and is the only member. No timeout can change that.
-pub(super) fn leads_alone(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
-    // A leader that has removed itself also sees one member, and steps down at a tick.
+pub(super) fn leads_alone(metrics: &Metrics) -> bool {
+    // A leader that has removed itself also sees one member, until it steps down.
     metrics.state.is_leader() && metrics.membership_config.nodes().map(|(id, _)| *id).eq([metrics.id])
 }
 
 /// Suspends a periodic task that only concerns other members while there is none. Returns whether it has waited.
-pub(super) async fn wait_while_alone(raft: &Raft<Types>) -> bool {
+pub(super) async fn wait_while_alone(raft: &Raft) -> bool {
     let mut metrics = raft.metrics();
-    if !leads_alone(&metrics.borrow()) {
+    if !leads_alone(&metrics.borrow_watched()) {
         return false;
     }
-    metrics.wait_for(|metrics| !leads_alone(metrics)).await.is_ok()
+    metrics.wait_until(|metrics| !leads_alone(metrics)).await.is_ok()
 }
 
 async fn watch_standing(
     id: MonId,
-    raft: Raft<Types>,
+    raft: Raft,
     contacts: Arc<Contacts>,
     stall: Arc<Stall>,
     standing: watch::Sender<Standing>,
@@ -401,9 +410,11 @@ async fn watch_standing(
         // Without a leader, this monitor sends its clients and subscribers to the others.
         next.leader.take_if(|leader| *leader != id && stall.is_stalled(time::Instant::now()));
         tell_standing(&standing, next);
-        let is_settled = next.leader == Some(id) && leads_alone(&metrics.borrow());
-        // A tick only sends heartbeats, starts an election or ends the term of a removed leader.
-        raft.runtime_config().tick(!is_settled);
+        let is_settled = next.leader == Some(id) && leads_alone(&metrics.borrow_watched());
+        // A tick only sends heartbeats. Setting the switch makes the library publish metrics, which wakes this loop.
+        if raft.runtime_config().is_tick_enabled() == is_settled {
+            raft.runtime_config().tick(!is_settled);
+        }
         tokio::select! {
             changed = metrics.changed() => {
                 if changed.is_err() {
@@ -416,50 +427,59 @@ async fn watch_standing(
     }
 }
 
-fn not_started(error: impl std::fmt::Display) -> Error {
+fn not_started(error: impl fmt::Display) -> Error {
     Error::damaged(format!("cannot start the consensus: {error}"))
 }
 
 /// Whether the newest membership here is agreed on. One that is not applied may yet be undone.
-fn is_membership_certain(metrics: &RaftMetrics<u64, BasicNode>) -> bool {
+fn is_membership_certain(metrics: &Metrics) -> bool {
     metrics.last_applied >= *metrics.membership_config.log_id()
 }
 
-fn not_leading(error: &impl std::fmt::Display) -> Error {
+fn not_leading(error: &impl fmt::Display) -> Error {
     Error::retry(format!("the quorum did not confirm the request: {error}"))
 }
 
 #[async_trait::async_trait]
 impl Consensus for RaftConsensus {
     async fn propose(&self, entry: Bytes) -> Result<Applied> {
-        let written = self.raft.client_write(Payload(entry.to_vec())).await;
-        let response = written.map_err(|error| not_leading(&error))?.data;
+        let response = loop {
+            match self.raft.client_write(Payload(entry.to_vec())).await {
+                // Nothing was appended. A slow sync holds heartbeats back, and the next round renews the lease.
+                Err(RaftError::APIError(ClientWriteError::ForwardToLeader(refusal)))
+                    if refusal.reason == ForwardReason::LeaseExpired =>
+                {
+                    self.read_index().await?
+                }
+                written => break written.map_err(|error| not_leading(&error))?.data,
+            }
+        };
         let outcome = if response.is_done { Outcome::Done } else { Outcome::Retry };
         Ok(Applied { sequence: response.sequence, outcome, epoch: response.epoch })
     }
 
     async fn read_index(&self) -> Result<()> {
-        self.raft.ensure_linearizable().await.map(drop).map_err(|error| not_leading(&error))
+        self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map(drop).map_err(|error| not_leading(&error))
     }
 
     async fn await_heartbeat(&self, term: u64) -> Result<()> {
         let (since, metrics) = (time::Instant::now(), self.raft.metrics());
         let is_quorum = |mut members: BTreeSet<u64>| {
             members.insert(self.id.0);
-            is_majority(&metrics.borrow().membership_config, &members)
+            is_majority(&metrics.borrow_watched().membership_config, &members)
         };
         // The only voter needs no reply, but the library must say that it still leads.
         let followed = self.contacts.wait_for_followers(term, since, is_quorum);
         if is_quorum(BTreeSet::new()) || time::timeout(HEARTBEAT_WAIT_MAX, followed).await.is_err() {
             self.read_index().await?;
         }
-        let is_same_term = metrics.borrow().current_term == term;
+        let is_same_term = metrics.borrow_watched().current_term == term;
         if is_same_term { Ok(()) } else { Err(not_leading(&"its term has ended")) }
     }
 
     fn voters(&self) -> Voters {
         let metrics = self.raft.metrics();
-        let all: BTreeSet<MonId> = metrics.borrow().membership_config.voter_ids().map(MonId).collect();
+        let all: BTreeSet<MonId> = metrics.borrow_watched().membership_config.voter_ids().map(MonId).collect();
         let heard = self.contacts.within(VOTER_SILENT_AFTER);
         let silent = all.iter().copied().filter(|id| *id != self.id && !heard.contains(id)).collect();
         Voters { all, silent }
@@ -480,7 +500,7 @@ impl Consensus for RaftConsensus {
         let mut answering = self.contacts.within(CONTACT_LOST_AFTER);
         answering.insert(self.id);
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let Some(replication) = &metrics.replication else {
             return Members::default();
         };
@@ -496,7 +516,7 @@ impl Consensus for RaftConsensus {
         };
         Members {
             voters: membership.voter_ids().map(MonId).collect(),
-            learners: membership.learner_ids().map(|id| (MonId(id), learner(id))).collect(),
+            learners: membership.non_write_voter_ids().map(|id| (MonId(id), learner(id))).collect(),
             is_changing: membership.get_joint_config().len() > 1,
             answering,
         }
@@ -550,26 +570,25 @@ impl Consensus for RaftConsensus {
     }
 
     fn knows_members(&self) -> bool {
-        self.raft.metrics().borrow().membership_config.membership().nodes().next().is_some()
+        self.raft.metrics().borrow_watched().membership_config.membership().nodes().next().is_some()
     }
 
     fn has_left(&self) -> bool {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let is_member = metrics.membership_config.membership().get_node(&self.own.member).is_some();
         !is_member && !is_membership_certain(&metrics)
     }
 
     fn address_of(&self, member: MonId) -> Option<SocketAddr> {
         let metrics = self.raft.metrics();
-        let metrics = metrics.borrow();
+        let metrics = metrics.borrow_watched();
         let node = metrics.membership_config.membership().get_node(&member.0)?;
         self.contacts.address_of(member.0).or_else(|| node.addr.parse().ok())
     }
 
     async fn hear(&self, method: &str, body: Bytes) -> Result<Bytes> {
-        let refused =
-            |error: &dyn std::fmt::Display| Error::retry(format!("this monitor cannot handle the call: {error}"));
+        let refused = |error: &dyn fmt::Display| Error::retry(format!("this monitor cannot handle the call: {error}"));
         let reply = match method {
             // A reply would make the leader count this monitor in the quorum.
             KEEPALIVE | HOST if self.stall.is_hung(time::Instant::now()) => {
@@ -579,34 +598,29 @@ impl Consensus for RaftConsensus {
                 let request: AppendEntriesRequest<Types> = self.own.open(&body, "append call")?;
                 self.first_election.end();
                 // On a slow disk the leader cancels the call before it ends. Requests can be forwarded all the same.
-                if request.vote == self.raft.metrics().borrow().vote {
+                if request.vote == self.raft.metrics().borrow_watched().vote {
                     self.note_leader();
                 }
                 let raft = self.raft.clone();
                 let appended = self.stall.watch(async move { raft.append_entries(request).await }).await;
-                let response = appended.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?;
-                if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+                let response =
+                    AppendReply::from(appended.map_err(|error| refused(&error))?.map_err(|error| refused(&error))?);
+                if !matches!(response, AppendReply::HigherVote(_)) {
                     self.note_leader();
                 }
                 encode(&response)?
             }
             VOTE => {
-                let request = self.own.open(&body, "vote call")?;
+                let VoteCall { vote, last_log_id } = self.own.open(&body, "vote call")?;
                 self.first_election.end();
-                encode(&self.raft.vote(request).await.map_err(|error| refused(&error))?)?
+                encode(&self.raft.vote(VoteRequest::new(vote, last_log_id)).await.map_err(|error| refused(&error))?)?
             }
             SNAPSHOT => {
-                let request = self.own.open(&body, "snapshot call")?;
-                let reply = match self.raft.install_snapshot(request).await {
-                    Ok(response) => {
-                        self.note_leader();
-                        SnapshotReply::Taken(response)
-                    }
-                    Err(RaftError::APIError(InstallSnapshotError::SnapshotMismatch(mismatch))) => {
-                        SnapshotReply::Mismatch(mismatch)
-                    }
-                    Err(error @ RaftError::Fatal(_)) => return Err(refused(&error)),
-                };
+                let chunk = self.own.open(&body, "snapshot call")?;
+                let reply = self.snapshots.receive(&self.raft, chunk).await.map_err(|error| refused(&error))?;
+                if matches!(reply, SnapshotReply::Taken(_)) {
+                    self.note_leader();
+                }
                 encode(&reply)?
             }
             DISMISSED => {
@@ -614,20 +628,20 @@ impl Consensus for RaftConsensus {
                 // Who hears yes ends for good. A follower may know members of long ago, or none yet.
                 let leads = self.read_index().await.is_ok();
                 let metrics = self.raft.metrics();
-                let metrics = metrics.borrow();
+                let metrics = metrics.borrow_watched();
                 let is_member = metrics.membership_config.membership().get_node(&member).is_some();
                 encode(&(leads && !is_member && is_membership_certain(&metrics)))?
             }
             PROSPECT => {
                 let asker: Claim = self.own.open(&body, "leader query")?;
                 // Who asks leads no more, whatever was heard of him before.
-                let standing = standing_of(self.id, &self.raft.metrics().borrow(), &self.contacts);
+                let standing = standing_of(self.id, &self.raft.metrics().borrow_watched(), &self.contacts);
                 let is_led = standing.leader.is_some_and(|leader| leader.0 != asker.member);
                 encode(&if is_led { Prospect::Led } else { self.first_election.answer(asker) })?
             }
             KEEPALIVE => {
                 let Keepalive { vote, renews } = self.own.open(&body, "keepalive")?;
-                let follows = vote == self.raft.metrics().borrow().vote;
+                let follows = vote == self.raft.metrics().borrow_watched().vote;
                 if follows && renews {
                     self.note_leader();
                 }
@@ -653,7 +667,8 @@ impl Consensus for RaftConsensus {
     }
 
     async fn stop(&self) {
-        if let Err(error) = self.raft.shutdown().await {
+        self.contacts.stop();
+        if let Err(error) = self.raft.try_shutdown().await {
             tracing::warn!(%error, "the consensus task did not shut down cleanly");
         }
         self.watcher.abort();

@@ -9,31 +9,61 @@
 //! After a crash: the state is the snapshot's; the library applies the entries behind it again.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    io::Cursor,
+    collections::BTreeMap,
+    io,
     net::SocketAddr,
     path::Path,
     sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
 };
 
 use bytes::Bytes;
+use futures::{Stream, TryStreamExt};
 use mon_state::{Outcome, State, decode_entry};
 use openraft::{
-    BasicNode, CommittedLeaderId, EntryPayload, LogId, Membership, OptionalSend, RaftSnapshotBuilder, Snapshot,
-    SnapshotMeta, StorageError, StorageIOError, StoredMembership, storage::RaftStateMachine,
+    BasicNode, EntryPayload, Membership, OptionalSend, RaftSnapshotBuilder,
+    storage::{EntryResponder, RaftStateMachine},
+    vote::leader_id_adv::LeaderId,
 };
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use types::{Epoch, MonId, Result};
 
 use super::{
     database::Database,
     encoding::encode,
-    log_store::{LogStore, any, plant_snapshot},
-    raft::{LogEntry, Response, Types},
+    log_store::{LogStore, plant_snapshot},
+    raft::{LogEntry, LogId, Response, Snapshot, SnapshotMeta, StoredMembership, Types},
 };
 
-type StoreResult<T> = std::result::Result<T, StorageError<u64>>;
-pub(super) type Meta = SnapshotMeta<u64, BasicNode>;
+/// A snapshot's description, as it is stored and sent.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Meta {
+    pub last_log_id: Option<LogId>,
+    pub last_membership: StoredMembership,
+    /// Tells the chunks of different snapshots apart.
+    pub snapshot_id: String,
+}
+
+impl Meta {
+    pub fn new(meta: &SnapshotMeta, snapshot: &[u8]) -> Self {
+        let position = meta.last_log_id.map_or_else(|| "none".to_owned(), |id| id.to_string());
+        let snapshot_id = format!("{position}-{:08x}", snapshot.len());
+        Self { last_log_id: meta.last_log_id, last_membership: meta.last_membership.clone(), snapshot_id }
+    }
+}
+
+impl From<Meta> for SnapshotMeta {
+    fn from(meta: Meta) -> Self {
+        Self { last_log_id: meta.last_log_id, last_membership: meta.last_membership }
+    }
+}
+
+/// Lets the simulation check the state after each change.
+#[cfg(test)]
+pub(crate) trait Observer: Send + Sync {
+    fn applied(&self, at: LogId, membership: &StoredMembership);
+    fn installed(&self, at: LogId);
+}
 
 /// The applied state, for everybody in this process to read.
 #[derive(Debug)]
@@ -91,9 +121,9 @@ impl SharedState {
 
 /// Makes a store as that of a monitor that agreed with itself alone and has just compacted its log.
 pub(crate) fn plant(path: &Path, state: &State, id: MonId, address: SocketAddr) -> Result<()> {
-    let begun = LogId::new(CommittedLeaderId::new(0, id.0), 1);
+    let begun = LogId::new(LeaderId { term: 0, node_id: id.0 }, 1);
     let nodes = BTreeMap::from([(id.0, BasicNode { addr: address.to_string() })]);
-    let membership = Membership::new(vec![BTreeSet::from([id.0])], nodes);
+    let membership = Membership::from(nodes);
     let meta = Meta {
         last_log_id: Some(begun),
         last_membership: StoredMembership::new(Some(begun), membership),
@@ -107,7 +137,7 @@ pub(crate) struct Salvaged {
     /// The state after the last entry of the log.
     pub state: State,
     /// The position of that entry. Among monitors of one generation, the greatest has every entry that they committed.
-    pub last: Option<LogId<u64>>,
+    pub last: Option<LogId>,
     /// Whether the store is known to have lost synced writes.
     pub is_damaged: bool,
 }
@@ -130,8 +160,10 @@ pub(crate) fn salvage(path: &Path) -> Result<Salvaged> {
 pub(crate) struct StateMachine {
     store: LogStore,
     shared: Arc<SharedState>,
-    last_applied: Option<LogId<u64>>,
-    membership: StoredMembership<u64, BasicNode>,
+    last_applied: Option<LogId>,
+    membership: StoredMembership,
+    #[cfg(test)]
+    pub observer: Option<Arc<dyn Observer>>,
 }
 
 impl StateMachine {
@@ -143,6 +175,8 @@ impl StateMachine {
                 shared: Arc::new(SharedState::new(State::new())),
                 last_applied: None,
                 membership: StoredMembership::default(),
+                #[cfg(test)]
+                observer: None,
             });
         };
         store.cover(Ok(meta.last_log_id.map(|id| id.index)));
@@ -151,6 +185,8 @@ impl StateMachine {
             shared: Arc::new(SharedState::new(State::restore(&bytes)?)),
             last_applied: meta.last_log_id,
             membership: meta.last_membership,
+            #[cfg(test)]
+            observer: None,
         })
     }
 
@@ -177,63 +213,69 @@ impl StateMachine {
         }
     }
 
-    async fn take_over(&mut self, meta: &Meta, bytes: Bytes) -> Result<()> {
+    async fn take_over(&mut self, meta: &SnapshotMeta, bytes: Bytes) -> Result<()> {
         let state = State::restore(&bytes)?;
-        self.store.save_snapshot(meta, bytes.clone()).await?;
+        self.store.save_snapshot(&Meta::new(meta, &bytes), bytes.clone()).await?;
         *self.shared.write() = state;
         self.last_applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.shared.publish();
         tracing::info!(%meta, bytes = bytes.len(), "installed a snapshot from the leader");
+        #[cfg(test)]
+        if let (Some(observer), Some(at)) = (&self.observer, meta.last_log_id) {
+            observer.installed(at);
+        }
         Ok(())
     }
 }
 
 impl RaftSnapshotBuilder<Types> for StateMachine {
-    async fn build_snapshot(&mut self) -> StoreResult<Snapshot<Types>> {
+    type SnapshotData = Bytes;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         // This is the frozen copy that `get_snapshot_builder` made: its state is that of its `last_applied`.
         let state = self.shared.read().clone();
-        let encoded = tokio::task::spawn_blocking(move || state.snapshot()).await;
-        let bytes = encoded.map_err(|error| StorageIOError::write_snapshot(None, openraft::AnyError::new(&error)))?;
-        let position = self.last_applied.map_or_else(|| "none".to_owned(), |id| id.to_string());
-        let meta = Meta {
-            last_log_id: self.last_applied,
-            last_membership: self.membership.clone(),
-            snapshot_id: format!("{position}-{:08x}", bytes.len()),
-        };
-        self.store
-            .save_snapshot(&meta, bytes.clone())
-            .await
-            .map_err(|error| StorageIOError::write_snapshot(None, any(&error)))?;
+        let bytes = tokio::task::spawn_blocking(move || state.snapshot()).await?;
+        let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
+        self.store.save_snapshot(&Meta::new(&meta, &bytes), bytes.clone()).await.map_err(io::Error::other)?;
+        let position = self.last_applied.map(tracing::field::display);
         tracing::info!(position, bytes = bytes.len(), "saved a snapshot");
-        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes.to_vec())) })
+        Ok(Snapshot { meta, snapshot: bytes })
     }
 }
 
 impl RaftStateMachine<Types> for StateMachine {
     type SnapshotBuilder = Self;
+    type SnapshotData = Bytes;
 
-    async fn applied_state(&mut self) -> StoreResult<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
     }
 
-    async fn apply<I>(&mut self, entries: I) -> StoreResult<Vec<Response>>
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
     where
-        I: IntoIterator<Item = LogEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
+        S: Stream<Item = io::Result<EntryResponder<Types>>> + Unpin + OptionalSend,
     {
         let mut responses = Vec::new();
-        for entry in entries {
+        while let Some((entry, responder)) = entries.try_next().await? {
             let log_id = entry.log_id;
             let response = self.apply_entry(entry).map_err(|error| {
                 tracing::error!(%log_id, %error, "cannot apply a committed entry; the monitor is stopping");
                 self.store.cover(Err(error.clone()));
-                StorageIOError::apply(log_id, any(&error))
+                io::Error::other(error)
             })?;
-            responses.push(response);
+            #[cfg(test)]
+            if let Some(observer) = &self.observer {
+                observer.applied(log_id, &self.membership);
+            }
+            responses.extend(responder.map(|responder| (responder, response)));
         }
+        // A proposer that has its response must find the new epoch published.
         self.shared.publish();
-        Ok(responses)
+        for (responder, response) in responses {
+            responder.send(response);
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -242,21 +284,15 @@ impl RaftStateMachine<Types> for StateMachine {
         Self { shared: Arc::new(frozen), ..self.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> StoreResult<Box<Cursor<Vec<u8>>>> {
-        Ok(Box::new(Cursor::new(Vec::new())))
-    }
-
-    async fn install_snapshot(&mut self, meta: &Meta, snapshot: Box<Cursor<Vec<u8>>>) -> StoreResult<()> {
-        let bytes = Bytes::from(snapshot.into_inner());
-        self.take_over(meta, bytes).await.map_err(|error| {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
+        self.take_over(meta, snapshot).await.map_err(|error| {
             self.store.cover(Err(error.clone()));
-            StorageIOError::write_snapshot(Some(meta.signature()), any(&error)).into()
+            io::Error::other(error)
         })
     }
 
-    async fn get_current_snapshot(&mut self) -> StoreResult<Option<Snapshot<Types>>> {
-        let found =
-            self.store.current_snapshot().await.map_err(|error| StorageIOError::read_snapshot(None, any(&error)))?;
-        Ok(found.map(|(meta, bytes)| Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) }))
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        let found = self.store.current_snapshot().await.map_err(io::Error::other)?;
+        Ok(found.map(|(meta, bytes)| Snapshot { meta: meta.into(), snapshot: bytes.into() }))
     }
 }

@@ -2,11 +2,16 @@
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
+use futures::{FutureExt, StreamExt, stream};
 use openraft::{
     EntryPayload, Membership, RaftLogReader, RaftMetrics, RaftSnapshotBuilder, StorageError, Vote,
+    async_runtime::WatchReceiver,
     raft::AppendEntriesRequest,
     storage::{RaftLogStorage, RaftLogStorageExt, RaftStateMachine},
-    testing::{StoreBuilder, Suite, blank_ent},
+    testing::{
+        blank_ent,
+        log::{StoreBuilder, Suite},
+    },
 };
 use types::{Error, MonGroup, MonId, Result, Uuid};
 use wire::{ControlReply, ControlRequest};
@@ -17,7 +22,7 @@ use super::{
     log_store::{LogStore, create_store},
     network::{APPEND, Addressee, DISMISSED},
     raft::{Types, forget_departure, leads_alone},
-    state_machine::StateMachine,
+    state_machine::{StateMachine, plant},
 };
 use crate::{Timing, calls::Calls, data_folder::Seat, host::ThisHost, space::free_bytes};
 
@@ -33,7 +38,7 @@ fn open(folder: &tempfile::TempDir) -> LogStore {
 struct Folders;
 
 impl StoreBuilder<Types, LogStore, StateMachine, tempfile::TempDir> for Folders {
-    async fn build(&self) -> std::result::Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<u64>> {
+    async fn build(&self) -> std::result::Result<(tempfile::TempDir, LogStore, StateMachine), StorageError<Types>> {
         let folder = tempfile::tempdir().unwrap();
         let store = open(&folder);
         let machine = StateMachine::load(store.clone()).unwrap();
@@ -43,9 +48,9 @@ impl StoreBuilder<Types, LogStore, StateMachine, tempfile::TempDir> for Folders 
     }
 }
 
-#[test]
-fn the_librarys_suite_passes() {
-    Suite::<Types, LogStore, StateMachine, Folders, tempfile::TempDir>::test_all(Folders).unwrap();
+#[tokio::test]
+async fn the_librarys_suite_passes() {
+    Suite::<Types, LogStore, StateMachine, Folders, tempfile::TempDir>::test_all(Folders).await.unwrap();
 }
 
 #[tokio::test]
@@ -58,10 +63,10 @@ async fn vote_log_and_snapshot_are_there_after_a_restart() {
         store.save_vote(&vote).await.unwrap();
         let entries: Vec<_> = (0..10).map(|index| blank_ent::<Types>(1, 1, index)).collect();
         store.blocking_append(entries.clone()).await.unwrap();
-        machine.apply(entries[..6].to_vec()).await.unwrap();
+        machine.apply(stream::iter(entries[..6].to_vec()).map(|entry| Ok((entry, None)))).await.unwrap();
         machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
         store.purge(entries[3].log_id).await.unwrap();
-        store.truncate(entries[8].log_id).await.unwrap();
+        store.truncate_after(Some(entries[7].log_id)).await.unwrap();
     }
     let mut store = open(&folder);
     let mut machine = StateMachine::load(store.clone()).unwrap();
@@ -84,7 +89,7 @@ async fn who_ended_while_it_left_comes_back_as_a_voter_until_that_is_agreed_on()
     let mut machine = StateMachine::load(store.clone()).unwrap();
     let voters = |groups: &[&[u64]]| {
         let groups = groups.iter().map(|group| group.iter().copied().collect()).collect();
-        EntryPayload::Membership(Membership::new(groups, None))
+        EntryPayload::Membership(Membership::new_with_defaults(groups, []))
     };
     let mut entries: Vec<_> = (0..6).map(|index| blank_ent::<Types>(1, 1, index)).collect();
     entries[1].payload = voters(&[&[1, 2]]);
@@ -137,12 +142,23 @@ async fn the_raft_task_of_an_idle_single_monitor_does_not_run() {
     let consensus = start(&folder, seat, Some(([127, 0, 0, 1], 1).into())).await;
     // The task publishes its metrics after each event.
     let mut metrics = consensus.raft.metrics();
-    metrics.wait_for(|metrics| metrics.last_applied.is_some_and(|id| id.index == 1)).await.unwrap();
+    metrics.wait_until(|metrics| metrics.last_applied.is_some_and(|id| id.index == 1)).await.unwrap();
     platform::pause(Duration::from_secs(1)).await;
     let alone = metrics.borrow_and_update().clone();
     platform::pause(Duration::from_secs(60)).await;
-    assert!(!metrics.has_changed().unwrap());
-    assert!(!leads_alone(&RaftMetrics { id: 2, ..alone }), "a removed leader needs a tick to step down");
+    assert!(metrics.changed().now_or_never().is_none());
+    assert!(!leads_alone(&RaftMetrics { id: 2, ..alone }), "a removed leader is not the only member");
+    consensus.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_monitor_with_a_rebuilt_store_leads() {
+    let folder = tempfile::tempdir().unwrap();
+    let seat = Seat { id: MonId(3), group: MonGroup(Uuid::from_random([8; 16])) };
+    plant(&folder.path().join("store"), &mon_state::State::new(), seat.id, ([127, 0, 0, 1], 1).into()).unwrap();
+    let consensus = start(&folder, seat, None).await;
+    consensus.standing().wait_for(|known| known.leader == Some(seat.id)).await.unwrap();
+    consensus.read_index().await.unwrap();
     consensus.stop().await;
 }
 

@@ -172,10 +172,14 @@ impl KeyValues for Mounted {
 
 /// The library's own suite passes here as it does on the database, and a loss of power takes the right things.
 mod tests {
+    use futures::{StreamExt, stream};
     use openraft::{
         RaftSnapshotBuilder, StorageError,
         storage::{RaftLogStorage, RaftStateMachine},
-        testing::{StoreBuilder, Suite, blank_ent},
+        testing::{
+            blank_ent,
+            log::{StoreBuilder, Suite},
+        },
     };
     use tokio::time::timeout;
     use types::Seed;
@@ -186,7 +190,7 @@ mod tests {
     struct Disks;
 
     impl StoreBuilder<Types, LogStore, StateMachine, ()> for Disks {
-        async fn build(&self) -> std::result::Result<((), LogStore, StateMachine), StorageError<u64>> {
+        async fn build(&self) -> std::result::Result<((), LogStore, StateMachine), StorageError<Types>> {
             let disk = Arc::new(Disk::new(SeededRandom::new(Seed(1))));
             disk.slow_down(0);
             let store = LogStore::new(Arc::new(disk.mount()));
@@ -197,9 +201,9 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_librarys_suite_passes_on_a_simulated_disk() {
-        Suite::<Types, LogStore, StateMachine, Disks, ()>::test_all(Disks).unwrap();
+    #[tokio::test]
+    async fn the_librarys_suite_passes_on_a_simulated_disk() {
+        Suite::<Types, LogStore, StateMachine, Disks, ()>::test_all(Disks).await.unwrap();
     }
 
     #[test]
@@ -224,13 +228,13 @@ mod tests {
         assert_eq!(survived, [vec![1, 2], vec![1, 2, 3], vec![1, 2, 3, 4]].into());
     }
 
-    /// The library has the log purged as soon as it has handed the leader's snapshot over. A monitor that lost its power
-    /// before that was saved had neither of them, and never started again (found by seed 96).
+    /// A monitor that lost its power after a purge, and before the leader's snapshot was saved, would have neither and
+    /// would never start again (found by seed 96).
     #[tokio::test(start_paused = true)]
     async fn the_log_stays_until_the_snapshot_that_replaces_it_is_saved() {
         let store = || LogStore::new(Arc::new(Arc::new(Disk::new(SeededRandom::new(Seed(1)))).mount()));
         let mut leader = StateMachine::load(store()).unwrap();
-        leader.apply((0..6).map(|index| blank_ent::<Types>(1, 1, index))).await.unwrap();
+        leader.apply(stream::iter(0..6).map(|index| Ok((blank_ent::<Types>(1, 1, index), None)))).await.unwrap();
         let snapshot = leader.get_snapshot_builder().await.build_snapshot().await.unwrap();
         let mut log = store();
         let mut follower = StateMachine::load(log.clone()).unwrap();

@@ -262,10 +262,11 @@ impl Life {
         client: Arc<dyn Calls>,
     ) -> types::Result<(Arc<dyn Consensus>, Arc<SharedState>)> {
         let store = LogStore::new(Arc::new(self.place.disk.mount()));
-        let machine = StateMachine::load(store.clone())?;
+        let mut machine = StateMachine::load(store.clone())?;
         let shared = machine.shared();
-        let witness = Witness::new(format!("mon.{}", owner.name), machine, Arc::clone(&self.world.book));
-        // The library draws its patience once, between these two, from a source of its own: so there is nothing to draw.
+        let (who, book) = (format!("mon.{}", owner.name), Arc::clone(&self.world.book));
+        machine.observer = Some(Arc::new(Witness { who, shared: Arc::clone(&shared), book }));
+        // The library draws its election timeouts between these two from an unseeded source, so they leave no choice.
         let election_min_ms = 1000 + self.random.below(1000);
         let settings = RaftSettings {
             seat,
@@ -276,7 +277,7 @@ impl Life {
             host: Arc::<SimulatedHost>::clone(&self.place.host),
             client,
         };
-        let consensus: Arc<dyn Consensus> = Arc::new(RaftConsensus::start_with(settings, witness).await?);
+        let consensus: Arc<dyn Consensus> = Arc::new(RaftConsensus::start_with(settings, machine).await?);
         Ok((consensus, shared))
     }
 }

@@ -4,19 +4,11 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::Cursor,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use openraft::{
-    BasicNode, EntryPayload, LogId, Membership, OptionalSend, Snapshot, SnapshotMeta, StorageError, StoredMembership,
-    storage::RaftStateMachine,
-};
-
 use super::story::Story;
-use crate::consensus::{LogEntry, Response, SharedState, StateMachine, Types};
-
-type StoreResult<T> = Result<T, StorageError<u64>>;
+use crate::consensus::{LogId, Observer, SharedState, StoredMembership};
 
 /// What was agreed on, by the monitor that applied it first.
 pub(super) struct Book {
@@ -26,7 +18,7 @@ pub(super) struct Book {
 
 #[derive(Default)]
 struct Pages {
-    agreed: BTreeMap<u64, (LogId<u64>, u32)>,
+    agreed: BTreeMap<u64, (LogId, u32)>,
     /// The newest membership that was agreed on, and where.
     members: Option<(u64, Vec<BTreeSet<u64>>)>,
     compared: u64,
@@ -42,7 +34,7 @@ impl Book {
         look(&mut self.pages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    fn compare(&self, who: &str, at: LogId<u64>, checksum: u32) {
+    fn compare(&self, who: &str, at: LogId, checksum: u32) {
         let first = self.with(|pages| {
             pages.compared += 1;
             *pages.agreed.entry(at.index).or_insert((at, checksum))
@@ -53,7 +45,7 @@ impl Book {
         }
     }
 
-    fn note_members(&self, index: u64, membership: &Membership<u64, BasicNode>) {
+    fn note_members(&self, index: u64, membership: &StoredMembership) {
         self.with(|pages| {
             if pages.members.as_ref().is_none_or(|(newest, _)| index > *newest) {
                 pages.members = Some((index, membership.get_joint_config().clone()));
@@ -72,69 +64,31 @@ impl Book {
     }
 }
 
-/// A monitor's state machine, watched.
+/// Watches a monitor's state machine.
 pub(super) struct Witness {
-    who: String,
-    machine: StateMachine,
-    shared: Arc<SharedState>,
-    book: Arc<Book>,
+    pub who: String,
+    pub shared: Arc<SharedState>,
+    pub book: Arc<Book>,
 }
 
 impl Witness {
-    pub fn new(who: String, machine: StateMachine, book: Arc<Book>) -> Self {
-        Self { who, shared: machine.shared(), machine, book }
+    fn compare(&self, at: LogId) {
+        let checksum = self.shared.read().checksum();
+        self.book.compare(&self.who, at, checksum);
     }
 }
 
-impl RaftStateMachine<Types> for Witness {
-    type SnapshotBuilder = StateMachine;
-
-    async fn applied_state(&mut self) -> StoreResult<(Option<LogId<u64>>, StoredMembership<u64, BasicNode>)> {
-        self.machine.applied_state().await
-    }
-
-    async fn apply<I>(&mut self, entries: I) -> StoreResult<Vec<Response>>
-    where
-        I: IntoIterator<Item = LogEntry> + OptionalSend,
-        I::IntoIter: OptionalSend,
-    {
-        let mut responses = Vec::new();
-        for entry in entries {
-            let at = entry.log_id;
-            if let EntryPayload::Membership(membership) = &entry.payload {
-                self.book.note_members(at.index, membership);
-            }
-            responses.extend(self.machine.apply([entry]).await?);
-            let checksum = self.shared.read().checksum();
-            self.book.compare(&self.who, at, checksum);
+impl Observer for Witness {
+    fn applied(&self, at: LogId, membership: &StoredMembership) {
+        if *membership.log_id() == Some(at) {
+            self.book.note_members(at.index, membership);
         }
-        Ok(responses)
+        self.compare(at);
     }
 
-    async fn get_snapshot_builder(&mut self) -> StateMachine {
-        self.machine.get_snapshot_builder().await
-    }
-
-    async fn begin_receiving_snapshot(&mut self) -> StoreResult<Box<Cursor<Vec<u8>>>> {
-        self.machine.begin_receiving_snapshot().await
-    }
-
-    async fn install_snapshot(
-        &mut self,
-        meta: &SnapshotMeta<u64, BasicNode>,
-        snapshot: Box<Cursor<Vec<u8>>>,
-    ) -> StoreResult<()> {
-        self.machine.install_snapshot(meta, snapshot).await?;
-        if let Some(at) = meta.last_log_id {
-            let checksum = self.shared.read().checksum();
-            self.book.compare(&self.who, at, checksum);
-            self.book.with(|pages| pages.snapshots += 1);
-            self.book.story.tell(format_args!("{} takes over the snapshot of {at}", self.who));
-        }
-        Ok(())
-    }
-
-    async fn get_current_snapshot(&mut self) -> StoreResult<Option<Snapshot<Types>>> {
-        self.machine.get_current_snapshot().await
+    fn installed(&self, at: LogId) {
+        self.compare(at);
+        self.book.with(|pages| pages.snapshots += 1);
+        self.book.story.tell(format_args!("{} takes over the snapshot of {at}", self.who));
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use openraft::{BasicNode, ChangeMembers};
+use openraft::{BasicNode, ChangeMembers, async_runtime::WatchReceiver};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 use types::{Error, MonGroup, MonId, Result};
@@ -89,7 +89,7 @@ impl RaftConsensus {
 
     /// Empty during a change of voters, which any further membership entry would complete.
     fn moved_members(&self, shared: &SharedState) -> BTreeMap<u64, BasicNode> {
-        let stored = Arc::clone(&self.raft.metrics().borrow().membership_config);
+        let stored = Arc::clone(&self.raft.metrics().borrow_watched().membership_config);
         let membership = stored.membership();
         if membership.get_joint_config().len() > 1 {
             return BTreeMap::new();
