@@ -1,8 +1,7 @@
 //! The first election of a monitor that starts.
 //!
 //! Who lost a leader waits for a while, lest he depose one who is only slow. Who starts has lost nobody: he asks the others. Once a
-//! majority has heard of no leader since it started, nobody can be leading, and one of them stands for election at once
-//! (`docs/internals/tuning.md#first-election`).
+//! majority has heard of no leader since it started, nobody can be leading, and one of them stands for election at once.
 //!
 //! Owns: who of them stands, and when the library's own patience begins to count. Does not know: votes. Whoever stands needs those of a
 //! majority, so a mistake here costs time and nothing else.
