@@ -142,7 +142,7 @@ fn end(outcome: anyhow::Result<()>) -> ExitCode {
 /// Every failure has the exit code 1.
 fn end_in(console: Console, outcome: anyhow::Result<()>) -> ExitCode {
     let Err(error) = outcome else { return ExitCode::SUCCESS };
-    console.fail(&with_kind(error));
+    let _ = console.fail(&with_kind(error));
     ExitCode::FAILURE
 }
 
