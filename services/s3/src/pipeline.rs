@@ -455,6 +455,7 @@ fn has_object_data(head: &Head, target: &S3Path) -> bool {
 /// S3 does; the operations read those from [`Request::head`].
 fn library_request(request: &Arc<Request>) -> S3Result<s3s::HttpRequest> {
     let head = &request.head;
+    s3_http::parameters::check_subresource(head, request.target.as_object().is_some())?;
     let mut uri = match &request.target {
         S3Path::Root => "/".to_owned(),
         S3Path::Bucket { bucket } => format!("/{bucket}"),

@@ -126,11 +126,14 @@ pub const REPLICA: Accepted = accepts(&[], "ika-replica");
 const S3_PARAMETERS: &str = "abac accelerate acl analytics annotation annotationName attributes bucket-region \
     continuation-token cors delete delimiter encoding-type encryption fetch-owner intelligent-tiering inventory \
     key-marker legal-hold lifecycle list-type location logging marker max-buckets max-keys max-parts max-uploads \
-    metadataConfiguration \
+    metadataAnnotationTable metadataConfiguration \
     metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock ownershipControls \
     part-number-marker partNumber policy policyStatus prefix publicAccessBlock renameObject replication requestPayment \
     response-* restore retention select select-type session start-after tagging torrent upload-id-marker uploadId \
     uploads version-id-marker versionId versioning versions website x-amz-* X-Amz-*";
+/// Subresources of recent operations, none of which is implemented.
+const UNIMPLEMENTED: &str = "abac annotation metadataAnnotationTable metadataConfiguration metadataInventoryTable \
+    metadataJournalTable renameObject";
 
 fn lists(list: &str, name: &str) -> bool {
     let is_match = |listed: &str| listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix));
@@ -139,6 +142,15 @@ fn lists(list: &str, name: &str) -> bool {
 
 pub fn is_s3_parameter(name: &str) -> bool {
     lists(S3_PARAMETERS, name)
+}
+
+/// Refuses an unimplemented operation before the protocol library parses it. The library would otherwise ask for a
+/// missing header or body, as if the operation could succeed with it.
+pub fn check_subresource(head: &Head, is_object: bool) -> S3Result<()> {
+    match head.query.keys().find(|name| lists(UNIMPLEMENTED, name) || (is_object && *name == "encryption")) {
+        Some(name) => Err(not_implemented(format!("The query parameter `{name}` is not supported here."))),
+        None => Ok(()),
+    }
 }
 
 /// Refuses the batch upload of MinIO's SDKs, which would otherwise store the archive in place of its files.
