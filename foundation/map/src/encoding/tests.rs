@@ -374,7 +374,7 @@ fn read_large_map(bytes: &[u8]) {
 /// The time is the machine's as much as the code's, so it is shown, and the instructions are held (decision 0141).
 #[expect(clippy::disallowed_methods, reason = "it shows how long it takes")]
 fn expect_to_be_read_quickly(bytes: &[u8]) {
-    const RECORDED: u64 = 114_600_000;
+    const RECORDED: u64 = 119_700_000;
     let times = (0..10).map(|_| {
         let begun = std::time::Instant::now();
         read_large_map(bytes);
