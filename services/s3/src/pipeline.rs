@@ -538,8 +538,16 @@ fn complete_error(response: &mut HttpResponse, id: &str, request_headers: &Heade
 /// Validates the request's XML. Every document passes here before the protocol library reads it.
 fn library_document(request: &Request) -> S3Result<bytes::Bytes> {
     let document = request.document();
-    if !document.trim_ascii().is_empty() && !request.head.query.contains_key("policy") {
-        xml::validate(&document)?;
+    if document.trim_ascii().is_empty() || request.head.query.contains_key("policy") {
+        return Ok(document);
     }
-    Ok(document)
+    let mut root = xml::validate(&document)?;
+    if root.name != "ServerSideEncryptionConfiguration" {
+        return Ok(document);
+    }
+    // The library does not know this element. The operation reads it from the original.
+    for rule in &mut root.children {
+        rule.children.retain(|child| child.name != "BlockedEncryptionTypes");
+    }
+    Ok(root.to_string().into())
 }

@@ -54,7 +54,7 @@ struct Token<'a> {
 
 impl<'a> Token<'a> {
     fn parse(text: &'a str) -> Option<Self> {
-        let text = Some(text.trim_end_matches('=')).filter(|_| text.len() <= TOKEN_BYTES_MAX)?;
+        let text = (text.len() <= TOKEN_BYTES_MAX).then(|| text.trim_end_matches('='))?;
         // The claims name the issuer, whose keys then verify them.
         let token = jsonwebtoken::dangerous::insecure_decode::<Value>(text).ok()?;
         // RFC 7515 forbids ignoring a critical extension, and none is supported.

@@ -77,7 +77,7 @@ fn lag_minutes(target: &Element) -> S3Result<u32> {
         let Some(Element { text, .. }) = at(target, &[name, time, "Minutes"]) else { continue };
         let minutes = text.trim().parse().ok().filter(|minutes| (1..=LAG_MINUTES_MAX).contains(minutes));
         let invalid = || invalid_argument(format!("Invalid Minutes `{text}`: expected 1 to {LAG_MINUTES_MAX}."));
-        least = least.into_iter().chain(Some(minutes.ok_or_else(invalid)?).filter(|_| is_enabled)).min();
+        least = least.into_iter().chain(is_enabled.then_some(minutes.ok_or_else(invalid)?)).min();
     }
     Ok(least.unwrap_or(LAG_MINUTES_DEFAULT))
 }

@@ -38,8 +38,7 @@ const PAGE_BUCKETS_MAX: usize = 10_000;
 
 /// The region that CreateBucket names. It is a label: it is stored and shown, and does not affect placement.
 fn requested_region(configuration: Option<CreateBucketConfiguration>) -> S3Result<Option<String>> {
-    let CreateBucketConfiguration { bucket, location, location_constraint, tags: _ } =
-        configuration.unwrap_or_default();
+    let CreateBucketConfiguration { bucket, location, location_constraint } = configuration.unwrap_or_default();
     if bucket.is_some() || location.is_some() {
         return Err(not_implemented("CreateBucket supports LocationConstraint and Tags, not directory buckets."));
     }
@@ -120,7 +119,7 @@ impl Service {
                 return Err(refuse(S3ErrorCode::TooManyBuckets, message));
             }
         }
-        Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)), bucket_arn: None })
+        Ok(CreateBucketOutput { location: Some(format!("/{}", input.bucket)) })
     }
 
     /// Under a domain that is not configured, `PUT /KEY` to `BUCKET.DOMAIN` looks like CreateBucket. Refuses the
@@ -209,12 +208,7 @@ impl Service {
                 let region = self.region(&bucket).await?;
                 if input.bucket_region.as_ref().is_none_or(|wanted| *wanted == region) {
                     let (creation_date, name) = (Some(timestamp(bucket.created_ms)), Some(bucket.name.clone()));
-                    buckets.push(s3s::dto::Bucket {
-                        bucket_arn: None,
-                        bucket_region: Some(region),
-                        creation_date,
-                        name,
-                    });
+                    buckets.push(s3s::dto::Bucket { bucket_region: Some(region), creation_date, name });
                 }
             }
         }
