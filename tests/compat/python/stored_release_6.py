@@ -4,7 +4,7 @@
 
 Needs the running server, root, FUSE and boto3. Prints one line per check and exits with 1 if any fails. The checks
 change the sample, so they run only once on a copy. A server in `restored` is checked for the content of the backup.
-`stored/server-early-release-7.tar.xz` has the same content.
+`stored/server-early-release-7.tar.xz` and `stored/server-release-7.tar.xz` have the same content.
 
 `stored/write-server` runs `--write` on a new server, and then kills it. The last writes are only in the journals.
 """

@@ -113,6 +113,12 @@ fn a_backup_of_early_release_7_restores_a_server() -> Result<()> {
     opens_whole("stored_server::a_backup_of_early_release_7_restores_a_server", &sample)
 }
 
+#[test]
+fn a_server_of_release_7_opens_whole() -> Result<()> {
+    let sample = Sample { archive: "stored/server-release-7.tar.xz", ..RELEASE_6 };
+    opens_whole("stored_server::a_server_of_release_7_opens_whole", &sample)
+}
+
 /// The server has fixed ports and paths, so it gets network and mount namespaces of its own.
 fn opens_whole(test: &str, stored: &Sample) -> Result<()> {
     let Some(python) = Tools::new()?.find(Tool::Boto3).filter(|_| can_mount()) else { return Ok(()) };
