@@ -175,7 +175,7 @@ async fn an_object_that_changes_during_the_backup_is_saved_as_one_version() {
     };
     write(0).await;
     let keep_writing = async {
-        for number in 1.. {
+        for number in 1..=u64::MAX {
             write(number).await;
         }
     };
