@@ -50,12 +50,17 @@ struct Head {
     durable_through: u64,
     /// Bytes of the ring that are free at least.
     free_bytes: u64,
+    is_device_slow: bool,
 }
 
 impl Head {
-    fn of(journal: &Journal) -> Self {
-        let free_bytes = journal.ring_bytes() - journal.ring_used();
-        Self { position: journal.head_position(), durable_through: journal.durable_through(), free_bytes }
+    fn of(State { journal, pacing, .. }: &State) -> Self {
+        Self {
+            position: journal.head_position(),
+            durable_through: journal.durable_through(),
+            free_bytes: journal.ring_bytes() - journal.ring_used(),
+            is_device_slow: pacing.is_slow(),
+        }
     }
 }
 
@@ -79,7 +84,7 @@ impl Engine {
         let gate = Self::is_for_its_caller(&state, first).then(|| self.journal_gate.try_lock());
         let Some(Ok(mut scratch)) = gate else { return self.wake_journal(state) };
         let count = state.journal.queued().len();
-        let (records, head) = (state.journal.take(count), Head::of(&state.journal));
+        let (records, head) = (state.journal.take(count), Head::of(&state));
         drop(state);
         self.commit_group(records, head, &mut scratch);
     }
@@ -109,7 +114,7 @@ impl Engine {
             if !needed || state.refusal.is_some() {
                 return false;
             }
-            Head::of(&state.journal)
+            Head::of(&state)
         };
         self.commit_group(Vec::new(), head, &mut scratch);
         true
@@ -159,13 +164,13 @@ impl Engine {
             count += 1;
         }
         let records = state.journal.take(count);
-        Some((records, Head::of(&state.journal)))
+        Some((records, Head::of(&state)))
     }
 
     fn commit_group(&self, mut records: Vec<Record>, head: Head, scratch: &mut JournalScratch) {
         // With an external journal, a single direct run would make the whole group wait for the data device.
         if !self.layout.has_external_journal {
-            send_straight(&mut records);
+            send_straight(&mut records, head.is_device_slow);
         }
         let header = GroupHeader::of(
             &records,

@@ -15,15 +15,19 @@ use super::{
 /// Fewest new units in a row that go straight (docs/internals/tuning.md#direct-writes). For a single one the second
 /// write of the group costs more time than writing it back.
 const ROW_UNITS_MIN: usize = 3;
+/// The minimum on a slow device: 1 MiB, which a hard disk writes a second time in less than the seeks to the row and
+/// back. In a growing file, the first write to a block also makes the commit wait for the file system's journal.
+const SLOW_ROW_UNITS_MIN: usize = 256;
 
 /// Turns the new units of a group that lie in rows into runs beside the journal.
-pub(crate) fn send_straight(records: &mut [Record]) {
+pub(crate) fn send_straight(records: &mut [Record], is_device_slow: bool) {
+    let units_min = if is_device_slow { SLOW_ROW_UNITS_MIN } else { ROW_UNITS_MIN };
     // The last runs of a record whose changes are outside are those changes.
     let may_go = |record: &Record| record.outside.is_none();
     let units = records.iter().filter(|record| may_go(record)).flat_map(|record| &record.units);
     let mut places: Few<u64, 32> = units.filter(|unit| unit.is_new).map(|unit| unit.place).collect();
     places.sort_unstable();
-    let rows = places.chunk_by(|one, next| one + 1 == *next).filter(|row| row.len() >= ROW_UNITS_MIN);
+    let rows = places.chunk_by(|one, next| one + 1 == *next).filter(|row| row.len() >= units_min);
     let rows: Few<Range<u64>> = rows.map(|row| row[0]..row[0] + row.len() as u64).collect();
     if rows.is_empty() {
         return;
@@ -87,7 +91,7 @@ mod tests {
         let mut records = vec![record([13, 14, 15], true), record([10], true), record([11, 12, 40], true)];
         records.push(record([16, 17], true));
         records.push(record([18, 41], false));
-        send_straight(&mut records);
+        send_straight(&mut records, false);
         let found: Vec<_> = records.iter().map(places).collect();
         assert_eq!(found[0], (vec![], vec![(13, 3)]));
         assert_eq!(found[1], (vec![], vec![(10, 1)]));
@@ -116,6 +120,43 @@ mod tests {
             let extent = Extent { offset: 0, length: UNIT_BYTES };
             let read = engine.read(&StoreRead::Data { object: object(number), extent });
             assert_eq!(read, Ok(StoreReadResult::Data(content(number))));
+        }
+    }
+
+    #[test]
+    fn a_slow_device_commits_small_objects_with_one_write() {
+        const OBJECTS: u8 = 7;
+        let (device, keys) = formatted(8 << 20);
+        let (device, keys) = (Arc::new(device), Arc::new(keys));
+        let engine = open(&device, &keys).expect("open");
+        engine.state().pacing.set_slow(true);
+        let content = |number: u8| Bytes::from(vec![number; 4 * UNIT_LENGTH]);
+        let object = |number: u8| ObjectId::head(PoolId(1), 0, ObjectName::new([number]));
+        for number in 0..OBJECTS {
+            let write = StoreOp::Write { object: object(number), offset: 0, data: content(number) };
+            engine.submit(Change::Objects(Transaction::of(vec![write])), Box::new(committed));
+        }
+        let before = engine.counts().device;
+        assert!(engine.step_journal());
+        let after = engine.counts().device;
+        assert_eq!((after.writes - before.writes, after.flushes - before.flushes), (1, 1));
+
+        // The journal has the only copy.
+        drop(engine);
+        let engine = open(&device, &keys).expect("open");
+        for number in 0..OBJECTS {
+            let extent = Extent { offset: 0, length: 4 * UNIT_BYTES };
+            let read = engine.read(&StoreRead::Stored { object: object(number), extent });
+            assert_eq!(read, Ok(StoreReadResult::Data(content(number))));
+        }
+    }
+
+    #[test]
+    fn only_a_long_row_goes_straight_on_a_slow_device() {
+        for (units, runs) in [(SLOW_ROW_UNITS_MIN - 1, 0), (SLOW_ROW_UNITS_MIN, 1)] {
+            let mut records = [record(0..units as u64, true)];
+            send_straight(&mut records, true);
+            assert_eq!(records[0].runs.len(), runs);
         }
     }
 
@@ -174,7 +215,7 @@ mod tests {
     fn short_rows_stay_in_the_journal() {
         let mut records: Vec<Record> = (0..ROW_UNITS_MIN as u64 - 1).map(|place| record([place], true)).collect();
         records.push(record([ROW_UNITS_MIN as u64], true));
-        send_straight(&mut records);
+        send_straight(&mut records, false);
         assert!(records.iter().all(|record| record.runs.is_empty() && record.units.len() == 1));
     }
 }
