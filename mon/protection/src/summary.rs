@@ -66,18 +66,32 @@ pub struct Summary {
     pub goal_met: bool,
 }
 
-/// Completes the sentence "The cluster survives …", with the cause of each finding.
+/// A sentence about the cluster, such as "it survives any 1 disk", with the cause of each finding.
 pub fn describe(survival: &Survival, topology: &Topology) -> String {
-    sentence(survival, topology, |cause| format!(" ({cause})"))
+    match survival.first_key_value().filter(|_| !has_one_disk(topology)) {
+        Some((level, finding @ Finding { verdict: Verdict::MayLoseData, cause, .. })) => {
+            format!("it does not survive the loss of {} ({cause})", lost_domain(*level, finding))
+        }
+        Some((_, Finding { verdict: Verdict::Unknown, cause, .. })) => format!("its protection is unknown ({cause})"),
+        _ => format!("it survives {}", list_findings(survival, topology, |cause| format!(" ({cause})"))),
+    }
 }
 
-/// Completes the sentence "The cluster survives …". Only an unknown verdict has its cause.
+/// The text after the label "survives:". Only an unknown verdict has its cause.
 pub fn describe_briefly(survival: &Survival, topology: &Topology) -> String {
-    sentence(survival, topology, |_| String::new())
+    list_findings(survival, topology, |_| String::new())
 }
 
-fn sentence(survival: &Survival, topology: &Topology, explain: fn(&str) -> String) -> String {
-    if topology.osds.values().map(|place| &place.disk).collect::<BTreeSet<_>>().len() == 1 {
+fn has_one_disk(topology: &Topology) -> bool {
+    topology.osds.values().map(|place| &place.disk).collect::<BTreeSet<_>>().len() == 1
+}
+
+fn lost_domain(level: Level, finding: &Finding) -> String {
+    finding.domain.as_ref().map_or_else(|| format!("a {level}"), |domain| format!("{level} {domain}"))
+}
+
+fn list_findings(survival: &Survival, topology: &Topology, explain: fn(&str) -> String) -> String {
+    if has_one_disk(topology) {
         return "nothing: all data is on one disk".to_owned();
     }
     let serving = survival.iter().take_while(|(_, finding)| finding.verdict == Verdict::KeepsServing);
@@ -86,8 +100,8 @@ fn sentence(survival: &Survival, topology: &Topology, explain: fn(&str) -> Strin
     if !serving.is_empty() {
         parts.push(format!("any 1 {}", serving.join(" or ")));
     }
-    for (level, Finding { verdict, domain, cause }) in survival.iter().skip(serving.len()) {
-        let lost = domain.as_ref().map_or_else(|| format!("a {level}"), |domain| format!("{level} {domain}"));
+    for (level, finding @ Finding { verdict, cause, .. }) in survival.iter().skip(serving.len()) {
+        let lost = lost_domain(*level, finding);
         parts.push(match verdict {
             Verdict::MayLoseData => format!("not the loss of {lost}{}", explain(cause)),
             Verdict::Unknown => format!("unknown ({cause})"),

@@ -219,7 +219,7 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
         let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
         let [survival, strict] = outlook(&*preview(draft.map())?, topology);
         let daemons = if hardware.expected.is_some() { " and the new hosts' daemons running" } else { "" };
-        lines.push(format!("with all data in place{daemons}, it survives {}", describe(&survival, topology)));
+        lines.push(format!("with all data in place{daemons}, {}", describe(&survival, topology)));
         lines.push(describe_maintenance(&strict));
     }
     if !arguments.is_confirmed(DRY_RUN.name) && stated.unwrap_or(hardware.allowed) > Goal::None {

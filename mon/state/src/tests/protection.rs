@@ -535,6 +535,15 @@ fn directories_of_one_file_system_miss_the_goal_if_they_have_all_copies() {
 }
 
 #[test]
+fn a_forecast_without_any_protection_says_what_the_cluster_does_not_survive() {
+    let mut fleet = Fleet::server(&[1], &[1, 3]);
+    fleet.run("osd pg-upmap 1.0 1 2 3");
+    fleet.settle();
+    let forecast = fleet.run("protection set none");
+    assert!(forecast.contains("with all data in place, it does not survive the loss of disk a:/d"), "{forecast}");
+}
+
+#[test]
 fn health_says_that_new_hosts_are_too_small() {
     let mut fleet = grown(GIB);
     fleet.run("protection set host");

@@ -154,7 +154,7 @@ impl Effect {
         let condition = if self.is_healthy { "" } else { "once all PGs have recovered, " };
         rows.push(("survives", format!("{condition}{}", self.survives_afterwards)));
         if self.survives_meanwhile != self.survives_afterwards {
-            rows.push(("survives", format!("until the data has moved, only {}", self.survives_meanwhile)));
+            rows.push(("survives", format!("until the data has moved, {}", self.survives_meanwhile)));
         }
         rows
     }
