@@ -58,8 +58,7 @@ impl<'a> Token<'a> {
         // The claims name the issuer, whose keys then verify them.
         let token = jsonwebtoken::dangerous::insecure_decode::<Value>(text).ok()?;
         // RFC 7515 forbids ignoring a critical extension, and none is supported.
-        let header: Value = serde_json::from_slice(&decode(text.split('.').next()?)?).ok()?;
-        header.get("crit").is_none().then_some(Self { text, header: token.header, claims: token.claims })
+        token.header.crit.is_none().then_some(Self { text, header: token.header, claims: token.claims })
     }
 
     /// `key` is a JSON Web Key. Only asymmetric algorithms are accepted.
@@ -253,6 +252,18 @@ mod tests {
                 assert!(changed.trim_end_matches('=') == token || !verifies(&changed, &key), "{changed}");
             }
         });
+    }
+
+    #[test]
+    fn an_unknown_header_is_ignored_unless_it_is_critical() {
+        let parses = |header: Value| {
+            let parts = [header, json!({ "sub": "job" })].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+            Token::parse(&format!("{}.AAAA", parts.join("."))).is_some()
+        };
+        assert!(parses(json!({ "alg": "ES256", "ver": 2, "vendor": { "region": "a" } })));
+        for critical in [json!(["ver"]), json!(["b64"]), json!([]), json!("ver")] {
+            assert!(!parses(json!({ "alg": "ES256", "ver": 2, "b64": true, "crit": critical })), "{critical}");
+        }
     }
 
     #[test]
