@@ -63,7 +63,7 @@ use crate::{
     request::{Content, Exchange, Request},
     request_health::is_failure,
     server::HttpOptions,
-    service::{Service, control, replicas},
+    service::{IMPLEMENTED, Service, control, replicas},
     waiting::while_client_waits,
     website::Visit,
 };
@@ -455,7 +455,7 @@ fn has_object_data(head: &Head, target: &S3Path) -> bool {
 /// S3 does; the operations read those from [`Request::head`].
 fn library_request(request: &Arc<Request>) -> S3Result<s3s::HttpRequest> {
     let head = &request.head;
-    s3_http::parameters::check_subresource(head, request.target.as_object().is_some())?;
+    s3_http::parameters::check_subresource(head, request.target.as_object().is_some(), IMPLEMENTED)?;
     let mut uri = match &request.target {
         S3Path::Root => "/".to_owned(),
         S3Path::Bucket { bucket } => format!("/{bucket}"),

@@ -123,6 +123,9 @@ macro_rules! operations {
         #[cfg(test)]
         const OPERATIONS: &[&str] = &[$($title),*];
 
+        /// What each operation accepts.
+        pub(crate) const IMPLEMENTED: &[&Accepted] = &[$(&parameters::$accepted),*];
+
         impl S3 for Service {
             $(fn $name<'a: 'future, 'future>(
                 &'a self,

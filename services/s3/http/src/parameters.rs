@@ -20,6 +20,8 @@ use crate::{
 pub struct Accepted {
     headers: &'static [&'static str],
     query: &'static str,
+    /// Whether the operation's path names an object.
+    is_on_object: bool,
 }
 
 /// Headers that the request pipeline handles for every operation, or that only describe the client. Nothing is billed,
@@ -56,7 +58,11 @@ const LISTING: &str = "x-amz-optional-object-attributes";
 const DELETION: &str = "x-amz-bypass-governance-retention";
 
 const fn accepts(headers: &'static [&'static str], query: &'static str) -> Accepted {
-    Accepted { headers, query }
+    Accepted { headers, query, is_on_object: false }
+}
+
+const fn on_object(headers: &'static [&'static str], query: &'static str) -> Accepted {
+    Accepted { headers, query, is_on_object: true }
 }
 
 pub const LIST_BUCKETS: Accepted = accepts(&[], "bucket-region continuation-token max-buckets prefix");
@@ -72,15 +78,15 @@ pub const BUCKET_ENCRYPTION: Accepted = accepts(&[], "encryption");
 pub const BUCKET_TAGGING: Accepted = accepts(&[], "tagging");
 pub const RESOURCE_TAGS: Accepted = accepts(&["x-amz-account-id"], "");
 pub const UNTAG_RESOURCE: Accepted = accepts(&["x-amz-account-id"], "tagKeys");
-pub const RETENTION: Accepted = accepts(&[DELETION], "retention versionId");
-pub const LEGAL_HOLD: Accepted = accepts(&[], "legal-hold versionId");
+pub const RETENTION: Accepted = on_object(&[DELETION], "retention versionId");
+pub const LEGAL_HOLD: Accepted = on_object(&[], "legal-hold versionId");
 pub const BUCKET_CORS: Accepted = accepts(&[], "cors");
 pub const LIST_OBJECTS: Accepted = accepts(&[LISTING], "delimiter encoding-type marker max-keys prefix");
 pub const LIST_OBJECTS_V2: Accepted =
     accepts(&[LISTING], "list-type continuation-token delimiter encoding-type fetch-owner max-keys prefix start-after");
 pub const LIST_VERSIONS: Accepted =
     accepts(&[LISTING], "versions delimiter encoding-type key-marker max-keys prefix version-id-marker");
-pub const READ_OBJECT: Accepted = accepts(
+pub const READ_OBJECT: Accepted = on_object(
     &[
         ENCRYPTION,
         "if-match if-none-match if-modified-since if-unmodified-since if-range x-amz-checksum-mode \
@@ -89,30 +95,32 @@ pub const READ_OBJECT: Accepted = accepts(
     "partNumber versionId response-cache-control response-content-disposition response-content-encoding \
      response-content-language response-content-type response-expires events qos",
 );
-pub const OBJECT_ATTRIBUTES: Accepted =
-    accepts(&[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"], "attributes versionId");
-pub const OBJECT_TAGGING: Accepted = accepts(&[], "tagging versionId");
-pub const PUT_OBJECT: Accepted = accepts(&[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
-pub const COPY_OBJECT: Accepted = accepts(
+pub const OBJECT_ATTRIBUTES: Accepted = on_object(
+    &[ENCRYPTION, "x-amz-object-attributes x-amz-max-parts x-amz-part-number-marker"],
+    "attributes versionId",
+);
+pub const OBJECT_TAGGING: Accepted = on_object(&[], "tagging versionId");
+pub const PUT_OBJECT: Accepted = on_object(&[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type"], "");
+pub const COPY_OBJECT: Accepted = on_object(
     &[ACL, NEW_OBJECT, ENCRYPTION, WRITE_CONDITIONS, COPY_SOURCE, "x-amz-metadata-directive x-amz-tagging-directive"],
     "",
 );
 pub const DELETE_OBJECT: Accepted =
-    accepts(&[DELETION, "if-match x-amz-if-match-size x-amz-if-match-last-modified-time"], "versionId");
+    on_object(&[DELETION, "if-match x-amz-if-match-size x-amz-if-match-last-modified-time"], "versionId");
 pub const DELETE_OBJECTS: Accepted = accepts(&[DELETION], "delete");
-pub const CREATE_UPLOAD: Accepted = accepts(&[ACL, NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
-pub const UPLOAD_PART: Accepted = accepts(&[ENCRYPTION, "x-amz-checksum-type"], "partNumber uploadId");
-pub const COPY_PART: Accepted = accepts(&[ENCRYPTION, COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
+pub const CREATE_UPLOAD: Accepted = on_object(&[ACL, NEW_OBJECT, ENCRYPTION, "x-amz-checksum-type"], "uploads");
+pub const UPLOAD_PART: Accepted = on_object(&[ENCRYPTION, "x-amz-checksum-type"], "partNumber uploadId");
+pub const COPY_PART: Accepted = on_object(&[ENCRYPTION, COPY_SOURCE, "x-amz-copy-source-range"], "partNumber uploadId");
 pub const COMPLETE_UPLOAD: Accepted =
-    accepts(&[ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
-pub const ABORT_UPLOAD: Accepted = accepts(&["x-amz-if-match-initiated-time"], "uploadId");
-pub const LIST_PARTS: Accepted = accepts(&[ENCRYPTION], "uploadId max-parts part-number-marker");
+    on_object(&[ENCRYPTION, WRITE_CONDITIONS, "x-amz-checksum-type x-amz-mp-object-size"], "uploadId");
+pub const ABORT_UPLOAD: Accepted = on_object(&["x-amz-if-match-initiated-time"], "uploadId");
+pub const LIST_PARTS: Accepted = on_object(&[ENCRYPTION], "uploadId max-parts part-number-marker");
 pub const LIST_UPLOADS: Accepted =
     accepts(&[], "uploads delimiter encoding-type key-marker max-uploads prefix upload-id-marker");
 pub const BUCKET_POLICY: Accepted = accepts(&["x-amz-confirm-remove-self-bucket-access"], "policy");
 pub const POLICY_STATUS: Accepted = accepts(&[], "policyStatus");
 pub const BUCKET_ACL: Accepted = accepts(&[ACL], "acl");
-pub const OBJECT_ACL: Accepted = accepts(&[ACL], "acl versionId");
+pub const OBJECT_ACL: Accepted = on_object(&[ACL], "acl versionId");
 pub const OWNERSHIP: Accepted = accepts(&[], "ownershipControls");
 pub const ACCESS_BLOCK: Accepted = accepts(&[], "publicAccessBlock");
 pub const PAYER: Accepted = accepts(&[], "requestPayment");
@@ -126,14 +134,11 @@ pub const REPLICA: Accepted = accepts(&[], "ika-replica");
 const S3_PARAMETERS: &str = "abac accelerate acl analytics annotation annotationName attributes bucket-region \
     continuation-token cors delete delimiter encoding-type encryption fetch-owner intelligent-tiering inventory \
     key-marker legal-hold lifecycle list-type location logging marker max-buckets max-keys max-parts max-uploads \
-    metadataAnnotationTable metadataConfiguration \
-    metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock ownershipControls \
-    part-number-marker partNumber policy policyStatus prefix publicAccessBlock renameObject replication requestPayment \
-    response-* restore retention select select-type session start-after tagging torrent upload-id-marker uploadId \
-    uploads version-id-marker versionId versioning versions website x-amz-* X-Amz-*";
-/// Subresources of recent operations, none of which is implemented.
-const UNIMPLEMENTED: &str = "abac annotation metadataAnnotationTable metadataConfiguration metadataInventoryTable \
-    metadataJournalTable renameObject";
+    metadataAnnotationTable metadataConfiguration metadataInventoryTable metadataJournalTable metadataTable metrics \
+    notification object-lock ownershipControls part-number-marker partNumber policy policyStatus prefix \
+    publicAccessBlock renameObject replication requestPayment response-* restore retention select select-type session \
+    start-after tagging torrent upload-id-marker uploadId uploads version-id-marker versionId versioning versions \
+    website x-amz-* X-Amz-*";
 
 fn lists(list: &str, name: &str) -> bool {
     let is_match = |listed: &str| listed.strip_suffix('*').map_or(listed == name, |prefix| name.starts_with(prefix));
@@ -144,10 +149,14 @@ pub fn is_s3_parameter(name: &str) -> bool {
     lists(S3_PARAMETERS, name)
 }
 
-/// Refuses an unimplemented operation before the protocol library parses it. The library would otherwise ask for a
-/// missing header or body, as if the operation could succeed with it.
-pub fn check_subresource(head: &Head, is_object: bool) -> S3Result<()> {
-    match head.query.keys().find(|name| lists(UNIMPLEMENTED, name) || (is_object && *name == "encryption")) {
+/// Refuses a query parameter of S3 that none of the `implemented` operations accepts for this kind of path.
+///
+/// This runs before the protocol library parses the request. The library would otherwise ask for a missing header or
+/// body of an unimplemented operation, as if the operation could succeed with it.
+pub fn check_subresource(head: &Head, is_object: bool, implemented: &[&Accepted]) -> S3Result<()> {
+    let is_implemented =
+        |name| implemented.iter().any(|accepted| accepted.is_on_object == is_object && lists(accepted.query, name));
+    match head.query.keys().find(|name| is_s3_parameter(name) && !is_implemented(name)) {
         Some(name) => Err(not_implemented(format!("The query parameter `{name}` is not supported here."))),
         None => Ok(()),
     }
@@ -267,6 +276,20 @@ mod tests {
             let error = Head::parse(parts, &[]).and_then(|head| LIST_OBJECTS.check("ListObjects", &head)).unwrap_err();
             assert_eq!(error.code().as_str(), "NotImplemented");
             assert!(error.message().unwrap().contains("`mc watch`"), "{query}");
+        }
+    }
+
+    #[test]
+    fn a_subresource_is_refused_unless_an_operation_implements_it_for_that_kind_of_path() {
+        let passes = |query: &str, is_object| {
+            let head = Head::for_test("PUT", &format!("/bucket?{query}"), &[]);
+            check_subresource(&head, is_object, &[&BUCKET_ENCRYPTION, &UPLOAD_PART, &READ_OBJECT]).is_ok()
+        };
+        assert!(passes("encryption", false) && !passes("encryption", true));
+        assert!(passes("partNumber=1&uploadId=1", true) && !passes("uploadId=1", false));
+        assert!(passes("response-expires=0&x-id=GetObject&v=123", true));
+        for query in ["abac", "annotation", "metadataJournalTable", "renameObject", "restore", "select&select-type=2"] {
+            assert!(!passes(query, false) && !passes(query, true), "{query}");
         }
     }
 
