@@ -108,13 +108,14 @@ async fn restore_source(
         return Err(Error::invalid("--skip-unchanged applies only to a volume"));
     }
     let work = async {
+        if options.path.is_none() {
+            meter.expect(backup.summary.size);
+            // Before the root is read, because its pack has further trees.
+            repository.expect_reads(backup.summary.size);
+        }
         let mut contents = Contents::open(repository, backup).await?;
-        match &options.path {
-            Some(path) => contents.narrow_to(path, kind == "volume"),
-            None => {
-                meter.expect(backup.summary.size);
-                repository.expect_reads(backup.summary.size);
-            }
+        if let Some(path) = &options.path {
+            contents.narrow_to(path, kind == "volume");
         }
         let contents = &contents;
         let restorer = Restorer { repository, options, meter, contents };

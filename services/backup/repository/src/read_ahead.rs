@@ -25,8 +25,11 @@ const SINGLE_READS: u32 = 2;
 const COUNTED_MAX: usize = 1024;
 const KEPT_MAX: usize = 24;
 
-/// The whole packs that are kept, and the size of each.
-const PACKS_MAX: usize = 6;
+/// The whole packs that are kept, and their total size. Trees and later backups add many small packs, which must not
+/// displace the large ones.
+const PACKS_MAX: usize = 256;
+const PACKS_BYTES_MAX: u64 = 128 << 20;
+/// A larger pack is read in parts.
 const PACK_BYTES_MAX: u64 = 25 << 20;
 const CREDIT_BYTES_MAX: u64 = 64 << 20;
 
@@ -86,8 +89,14 @@ impl ReadAhead {
             }
         };
         self.packs.push_front(((pack, 0), Arc::clone(&block)));
-        self.packs.truncate(PACKS_MAX);
+        while self.packs.len() > PACKS_MAX || self.kept_pack_bytes() > PACKS_BYTES_MAX {
+            self.packs.pop_back();
+        }
         Some(block)
+    }
+
+    fn kept_pack_bytes(&self) -> u64 {
+        self.packs.iter().map(|(_, block)| block.range.end).sum()
     }
 
     fn plan_read(&mut self, pack: Id, range: &Range<u64>) -> Option<Arc<Block>> {
@@ -141,7 +150,19 @@ mod tests {
                 (0..needed).filter_map(plan).count() as u64 == needed
             };
             assert!(expected.contains(&(0..200).filter(is_read_whole).count()));
-            assert_eq!(ahead.packs.len(), PACKS_MAX);
+            assert!(ahead.kept_pack_bytes() <= PACKS_BYTES_MAX);
+        }
+    }
+
+    #[test]
+    fn small_packs_do_not_make_a_restore_fetch_a_large_one_again() {
+        let mut ahead = ReadAhead::default();
+        ahead.expect_reads(u64::MAX);
+        let mut plan = |number: usize, bytes| ahead.plan(Id::of(&number.to_le_bytes()), bytes, &(0..1000)).unwrap();
+        let large = plan(0, 16 << 20);
+        for (small_packs, is_kept) in [(PACKS_MAX - 1, true), (PACKS_MAX, false)] {
+            (1..=small_packs).for_each(|number| drop(plan(number, 1000)));
+            assert_eq!(Arc::ptr_eq(&large, &plan(0, 16 << 20)), is_kept);
         }
     }
 }
