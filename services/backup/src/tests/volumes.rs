@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use client::{ErrorKind, Result};
 use filesystem::{Credentials, FileSystem, MountOptions, VolumeAdmin};
+use futures::future::try_join_all;
 use jobs::Meter;
 use mds::MdsSettings;
 use nix::libc::O_WRONLY;
@@ -70,6 +71,48 @@ async fn hard_links_are_read_once_and_damage_costs_one_file_until_the_next_backu
     assert!(admin.snapshots().await?.is_empty());
     admin.close().await;
     Ok(())
+}
+
+#[tokio::test]
+async fn restored_directories_share_the_commits_of_the_journal() -> Result<()> {
+    const PARENTS: u8 = 20;
+    const CHILDREN: u8 = 20;
+    let site = S3Site::start().await;
+    let settings = MdsSettings::new(site.daemons.config().clone(), "a", "127.0.0.1:0".parse().unwrap());
+    tokio::spawn(mds::run(settings, drop, std::future::pending()));
+    command(&site.cluster, "fs volume create home").await;
+    command(&site.cluster, "fs subvolume create home copy").await;
+    let (files, root) = (mount(&site, "/").await?, &Credentials::root());
+    let mut saved = Vec::new();
+    for outer in (0..PARENTS).map(|number| format!("/{number}")) {
+        let parent = files.mkdir(files.root(), &outer.as_bytes()[1..], 0o750, 0, root).await?.id;
+        let names = Vec::from_iter((0..CHILDREN).map(|number| number.to_string()));
+        let children =
+            try_join_all(names.iter().map(|name| files.mkdir(parent, name.as_bytes(), 0o755, 0, root))).await?;
+        let (_, handle) = files.create(children[0].id, b"file", 0o644, 0, O_WRONLY, root).await?;
+        files.write_at(handle, 0, outer.as_bytes()).await?;
+        files.close(handle).await?;
+        saved.extend(names.iter().map(String::as_str).chain(["0/file"]).map(|name| format!("{outer}/{name}")));
+        saved.push(outer);
+    }
+    let (backup, copy) = (site.back_up("volume:home").await, mount(&site, "/volumes/copy").await?);
+    copy.unmount().await?;
+
+    let pool = Volume::find(&site.cluster, "home", Some("copy")).await?.metadata_pool(&site.cluster).await?;
+    let before = pool.object("journal").stat().await?.user_version;
+    site.restore(&backup, "volume:home/copy", false).await?;
+    let commits = pool.object("journal").stat().await?.user_version - before;
+    // Each directory has two changes.
+    assert!(commits < u64::from(PARENTS) * u64::from(CHILDREN), "{commits} commits");
+
+    let describe = async |path: String| {
+        let found = files.walk(files.root(), path.as_bytes(), false, root).await;
+        found.map(|attr| (attr.kind, attr.mode, attr.size, attr.mtime))
+    };
+    for path in saved {
+        assert_eq!(describe(format!("/volumes/copy{path}")).await?, describe(path).await?);
+    }
+    Ok(files.unmount().await?)
 }
 
 #[tokio::test]

@@ -3,7 +3,6 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{HashMap, HashSet},
-    rc::Rc,
 };
 
 use backup_repository::{Node, NodeKind, Timestamp};
@@ -74,7 +73,7 @@ pub(crate) async fn restore(
         };
         let steps = match part.split_last() {
             Some((last, parents)) => Box::pin(files.begin_part(parents, last)).await?,
-            None => vec![Step::Fill(mount.root(), root.clone(), String::new())],
+            None => vec![Step::Fill(Directory { id: mount.root(), node: root.clone(), path: String::new() })],
         };
         let outcome = Box::pin(files.run(steps)).await;
         let moved = files.moved.take();
@@ -113,11 +112,37 @@ struct Files<'a> {
     created: Cell<u64>,
 }
 
+/// A directory of the volume, with its entry in the backup.
+struct Directory {
+    id: InodeId,
+    node: Node,
+    path: String,
+}
+
 enum Step {
-    Fill(InodeId, Node, String),
-    /// After the directory's entries, which would change its times and inherit its default ACL. The number is
-    /// that of [`Files::created`] before those entries.
-    Finish(InodeId, Node, String, u64),
+    Fill(Directory),
+    /// After everything below the directories, which would change their times and inherit their default ACLs. The
+    /// number is that of [`Files::created`] before their entries.
+    Finish(Vec<Directory>, u64),
+}
+
+/// Directories that are filled together, so that their changes share the commits of the MDS. None is above another.
+#[derive(Default)]
+struct Batch {
+    directories: Vec<Directory>,
+    /// The entries that remain to be created, each with the position of its parent in `directories`.
+    subdirectories: Vec<(usize, Node)>,
+    files: Vec<(usize, Node)>,
+}
+
+impl Batch {
+    /// The backup has stored the files of a few directories, and then everything below those. Reading in another order
+    /// would fetch packs twice.
+    fn has_room(&self) -> bool {
+        let entries = self.directories.len() + self.subdirectories.len() + self.files.len();
+        (entries as u64) < ENTRIES_AT_ONCE
+            && (self.subdirectories.is_empty() || self.directories.len() < DIRECTORIES_AT_ONCE)
+    }
 }
 
 fn at(path: &str, name: &dyn std::fmt::Display, error: Error) -> Error {
@@ -145,7 +170,7 @@ impl Files<'_> {
                 Ok(_) => return Err(Error::exists(format!("`{path}` exists, and is not a directory"))),
                 Err(Errno::ENOENT) => {
                     let id = self.create(directory, node).await?;
-                    steps.push(Step::Finish(id, node.clone(), path.clone(), 0));
+                    steps.push(Step::Finish(vec![Directory { id, node: node.clone(), path: path.clone() }], 0));
                     id
                 }
                 Err(errno) => return Err(errno.into()),
@@ -160,74 +185,96 @@ impl Files<'_> {
             Err(errno) => return Err(errno.into()),
         }
         let id = self.create(directory, last).await.map_err(|error| error.context(format!("`{path}`")))?;
-        steps.extend((last.kind() == NodeKind::Dir).then(|| Step::Fill(id, last.clone(), path)));
+        steps.extend((last.kind() == NodeKind::Dir).then(|| Step::Fill(Directory { id, node: last.clone(), path })));
         Ok(steps)
     }
 
-    /// Takes the steps from the end. Sibling directories are filled together, as the backup has stored them.
+    /// Takes the steps from the end.
     async fn run(&self, mut steps: Vec<Step>) -> Result<()> {
         // `finish_directory` then needs the entries that were created below each single directory.
         let is_counted = self.replaces && self.restorer.options.is_part_of_all;
         let mut linked = HashMap::new();
-        while !steps.is_empty() {
-            let (mut later, mut files) = (Vec::new(), Vec::new());
-            for _ in 0..if is_counted { 1 } else { DIRECTORIES_AT_ONCE } {
-                let has_room = ((later.len() + files.len()) as u64) < ENTRIES_AT_ONCE;
-                let next = steps.pop_if(|step| has_room && matches!(step, Step::Fill(..)));
-                let Some(Step::Fill(directory, node, path)) = next else { break };
-                let tree = self.restorer.repository.tree(subtree(&node)?).await.map_err(|error| at(&path, &"", error));
-                let entries = self.unless_lost(tree)?.unwrap_or_default().into_nodes();
-                later.push(Step::Finish(directory, node, path.clone(), self.created.get()));
-                let small = Box::pin(self.begin_directory(directory, &path, entries, &mut linked, &mut later)).await?;
-                let path = Rc::<str>::from(path);
-                files.extend(small.into_iter().map(|entry| (directory, Rc::clone(&path), entry)));
-            }
-            let create = async |(directory, path, entry): (InodeId, Rc<str>, Node)| {
-                let created = Box::pin(self.create(directory, &entry)).await;
-                self.unless_lost(created.map_err(|error| at(&path, &entry.name, error))).map(drop)
-            };
-            stream::iter(files).map(create).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
-            steps.append(&mut later);
-            while let Some(Step::Finish(id, node, path, before)) = steps.pop_if(|it| matches!(it, Step::Finish(..))) {
-                let has_grown = self.created.get() > before;
-                self.finish_directory(id, &node, &path, has_grown).await.map_err(|error| at(&path, &"", error))?;
+        while let Some(step) = steps.pop() {
+            match step {
+                Step::Fill(first) => {
+                    let (mut batch, before) = (Batch::default(), self.created.get());
+                    Box::pin(self.begin_directory(first, &mut batch, &mut linked)).await?;
+                    while !is_counted
+                        && batch.has_room()
+                        && let Some(Step::Fill(next)) = steps.pop_if(|step| matches!(step, Step::Fill(_)))
+                    {
+                        Box::pin(self.begin_directory(next, &mut batch, &mut linked)).await?;
+                    }
+                    let Batch { directories, subdirectories, files } = batch;
+                    let (below, ()) = futures::try_join!(
+                        self.create_subdirectories(&directories, subdirectories),
+                        self.create_files(&directories, files),
+                    )?;
+                    steps.push(Step::Finish(directories, before));
+                    steps.extend(below.into_iter().map(Step::Fill));
+                }
+                Step::Finish(directories, before) => {
+                    let has_grown = self.created.get() > before;
+                    let finish = async |Directory { id, node, path }| {
+                        let finished = Box::pin(self.finish_directory(id, &node, &path, has_grown)).await;
+                        finished.map_err(|error| at(&path, &"", error))
+                    };
+                    stream::iter(directories).map(finish).buffer_unordered(FILES_AT_ONCE).try_collect::<()>().await?;
+                }
             }
         }
         Ok(())
     }
 
-    /// Creates the large files, the hard links and the subdirectories, and adds a step for each subdirectory. Returns
-    /// the other entries. `linked` has the restored files with several names, by the backup's inode number.
+    /// Creates the large files and the hard links of a directory, and leaves its other entries to the batch. `linked`
+    /// has the restored files with several names, by the backup's inode number.
     async fn begin_directory(
         &self,
-        directory: InodeId,
-        path: &str,
-        entries: Vec<Node>,
+        directory: Directory,
+        batch: &mut Batch,
         linked: &mut HashMap<u64, InodeId>,
-        steps: &mut Vec<Step>,
-    ) -> Result<Vec<Node>> {
-        let (mut small, mut children) = (Vec::new(), Vec::new());
+    ) -> Result<()> {
+        let (Directory { id: parent, node, path }, position) = (&directory, batch.directories.len());
+        let tree = self.restorer.repository.tree(subtree(node)?).await.map_err(|error| at(path, &"", error));
+        let entries = self.unless_lost(tree)?.unwrap_or_default().into_nodes();
         for entry in entries.into_iter().filter(|entry| !self.cut.contains(&entry.inode)) {
             let in_entry = |error| at(path, &entry.name, error);
             if entry.kind() == NodeKind::Dir {
-                children.push(entry);
+                batch.subdirectories.push((position, entry));
             } else if let Some(id) = linked.get(&entry.inode) {
-                self.link(*id, directory, &entry).await.map_err(in_entry)?;
+                self.link(*id, *parent, &entry).await.map_err(in_entry)?;
             } else if entry.links > 1 || entry.size > READ_BYTES {
                 // A large file has many requests in flight by itself.
-                let id = self.unless_lost(self.create(directory, &entry).await.map_err(in_entry))?;
+                let id = self.unless_lost(self.create(*parent, &entry).await.map_err(in_entry))?;
                 linked.extend(id.filter(|_| entry.links > 1).map(|id| (entry.inode, id)));
             } else {
-                small.push(entry);
+                batch.files.push((position, entry));
             }
         }
-        let create = async |entry: Node| {
-            let id = Box::pin(self.create(directory, &entry)).await.map_err(|error| at(path, &entry.name, error))?;
-            let path = format!("{path}/{}", entry.name);
-            Ok::<_, Error>(Step::Fill(id, entry, path))
+        batch.directories.push(directory);
+        Ok(())
+    }
+
+    async fn create_subdirectories(
+        &self,
+        parents: &[Directory],
+        entries: Vec<(usize, Node)>,
+    ) -> Result<Vec<Directory>> {
+        let create = async |(position, node): (usize, Node)| {
+            let Directory { id, path, .. } = &parents[position];
+            let id = Box::pin(self.create(*id, &node)).await.map_err(|error| at(path, &node.name, error))?;
+            Ok(Directory { id, path: format!("{path}/{}", node.name), node })
         };
-        steps.extend(stream::iter(children).map(create).buffered(FILES_AT_ONCE).try_collect::<Vec<_>>().await?);
-        Ok(small)
+        stream::iter(entries).map(create).buffered(FILES_AT_ONCE).try_collect().await
+    }
+
+    async fn create_files(&self, parents: &[Directory], entries: Vec<(usize, Node)>) -> Result<()> {
+        let create = async |(position, node): (usize, Node)| {
+            let Directory { id, path, .. } = &parents[position];
+            let created = Box::pin(self.create(*id, &node)).await;
+            self.unless_lost(created.map_err(|error| at(path, &node.name, error))).map(drop)
+        };
+        stream::iter(entries).map(create).buffer_unordered(FILES_AT_ONCE).try_collect().await
     }
 
     /// Damage costs only the file or directory that it touches.
