@@ -49,6 +49,11 @@ impl Buffer {
         self.flushing_bytes > 0
     }
 
+    /// The extents of the flush in flight. Each spans its whole allocation.
+    pub fn flushing(&self) -> &Extents {
+        &self.flushing
+    }
+
     pub fn write(&mut self, offset: u64, data: &[u8]) {
         let end = offset + data.len() as u64;
         if let Some((&start, old)) = self.dirty.range_mut(..=offset).next_back()
@@ -92,8 +97,8 @@ impl Buffer {
     /// Starts a flush. Returns its operations: an object index with the bytes at offsets within that object.
     pub fn start_flush(&mut self) -> Vec<(u64, Extents)> {
         assert!(!self.is_flushing(), "a second flush could overtake the first");
-        self.flushing =
-            std::mem::take(&mut self.dirty).into_iter().map(|(offset, data)| (offset, data.into())).collect();
+        let dirty = std::mem::take(&mut self.dirty);
+        self.flushing = dirty.into_iter().map(|(offset, data)| (offset, data.into_boxed_slice().into())).collect();
         self.flushing_bytes = std::mem::take(&mut self.dirty_bytes);
         let mut operations: Vec<(u64, Extents)> = Vec::new();
         for (offset, data) in &self.flushing {

@@ -134,6 +134,8 @@ pub(super) struct Node {
     pub was_opened: bool,
     /// The file was opened for writing, so the pages that the kernel reads are cached here too.
     pub was_writable: bool,
+    /// The last write came through the kernel's page cache, so flushed data is cached here too.
+    pub writes_pages: bool,
     pub last_use: u64,
 }
 
@@ -269,6 +271,14 @@ impl State {
         let node = self.leases.touch(ino)?;
         node.assert_invariants();
         node.view()
+    }
+
+    fn metadata_budget(&self, cache_bytes: u64) -> u64 {
+        cache_bytes - self.data.read_bytes().min(cache_bytes / 2)
+    }
+
+    pub(super) fn trim_data(&mut self, cache_bytes: u64) {
+        self.data.shrink_to(cache_bytes - self.leases.bytes().min(self.metadata_budget(cache_bytes)));
     }
 
     fn count_cached(&self, entries: &[(u64, Entry)]) -> usize {
@@ -614,11 +624,12 @@ impl Volume {
         node.logged.directory = 0;
     }
 
-    /// Keeps the cache within its limits. Metadata and data may each use half of it, and what the other leaves.
+    /// Keeps the cache within its limits. Metadata and the data of reads may each use half of it, and what the other
+    /// leaves. The data of flushes displaces no metadata.
     pub(super) fn trim(self: &Arc<Self>, state: &mut State) {
         let total = self.front_end.cache_bytes();
-        state.data.shrink_to(total - state.leases.bytes().min(total / 2));
-        let budget = total - state.data.bytes().min(total / 2);
+        state.trim_data(total);
+        let budget = state.metadata_budget(total);
         if let Some(kept) = state.leases.start_trim(budget) {
             self.shrink(state, kept);
             state.leases.finish_trim(budget);

@@ -1,4 +1,5 @@
-//! A copy of the pages that the kernel has read from the files that this mount writes (decision 0631). It does no I/O.
+//! A copy of the pages that the kernel reads and writes in the files that this mount writes (decision 0631). It does no
+//! I/O.
 //!
 //! The kernel drops all pages of a file when it sees a new modification time, even after its own write.
 //!
@@ -8,11 +9,12 @@
 
 use std::{
     collections::BTreeMap,
+    mem,
     ops::Range,
     sync::{Arc, Weak},
 };
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use mds_state::Ino;
 use types::{Seed, SeededRandom};
 
@@ -21,10 +23,25 @@ use crate::buffer::{length, overlap};
 /// The memory of an extent besides its bytes.
 const EXTENT_OVERHEAD: u64 = 160;
 
+/// How an extent has entered the cache.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    Read,
+    Flush,
+}
+
 struct Extent {
-    data: Vec<u8>,
+    /// May share its memory with a flush or a reply.
+    data: Bytes,
+    origin: Origin,
     /// The key in [`DataCache::slots`].
     slot: u64,
+}
+
+impl Extent {
+    fn bytes(&self) -> u64 {
+        self.data.len() as u64 + EXTENT_OVERHEAD
+    }
 }
 
 /// A read from the OSDs whose result may be cached, unless its range changes meanwhile.
@@ -42,11 +59,17 @@ pub(super) struct DataCache {
     draws: u64,
     fills: Vec<Weak<Fill>>,
     bytes: u64,
+    read_bytes: u64,
 }
 
 impl DataCache {
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// The part of [`Self::bytes`] that reads have fetched. The rest may never be read.
+    pub fn read_bytes(&self) -> u64 {
+        self.read_bytes
     }
 
     pub fn has_file(&self, ino: Ino) -> bool {
@@ -65,16 +88,20 @@ impl DataCache {
         before.map_or((ino, range.start), |(&key, _)| key)..(ino, range.end)
     }
 
-    fn parts(&self, ino: Ino, range: &Range<u64>) -> impl Iterator<Item = (u64, &[u8])> {
-        let extents = self.extents.range(self.keys_around(ino, range));
-        extents.filter_map(|(&(_, offset), extent)| overlap(offset, &extent.data, range))
+    fn parts(&self, ino: Ino, range: &Range<u64>) -> impl Iterator<Item = (u64, Bytes)> {
+        self.extents.range(self.keys_around(ino, range)).filter_map(|(&(_, offset), Extent { data, .. })| {
+            overlap(offset, data, range).map(|(offset, part)| (offset, data.slice_ref(part)))
+        })
     }
 
     /// Returns the bytes of a range if all are cached.
     pub fn read(&self, ino: Ino, range: &Range<u64>) -> Option<Bytes> {
-        let parts: Vec<&[u8]> = self.parts(ino, range).map(|(_, part)| part).collect();
-        let found: usize = parts.iter().map(|part| part.len()).sum();
-        (found == length(range.end - range.start)).then(|| parts.concat().into())
+        let parts: Vec<Bytes> = self.parts(ino, range).map(|(_, part)| part).collect();
+        let found: usize = parts.iter().map(Bytes::len).sum();
+        (found == length(range.end - range.start)).then(|| match &parts[..] {
+            [whole] => whole.clone(),
+            parts => parts.concat().into(),
+        })
     }
 
     pub fn start_fill(&mut self, ino: Ino, range: Range<u64>) -> Arc<Fill> {
@@ -86,20 +113,29 @@ impl DataCache {
 
     /// Takes in the bytes of the fill's range.
     pub fn finish_fill(&mut self, fill: &Arc<Fill>, data: &[u8]) {
-        if !self.fills.iter().any(|other| other.as_ptr() == Arc::as_ptr(fill)) {
-            return;
+        if self.fills.iter().any(|other| other.as_ptr() == Arc::as_ptr(fill)) {
+            // The reply may lie in a larger buffer of its connection.
+            self.add(fill.ino, fill.range.start, &Bytes::copy_from_slice(data), Origin::Read);
         }
-        let (mut gaps, mut from) = (Vec::new(), fill.range.start);
-        for (offset, part) in self.parts(fill.ino, &fill.range) {
+    }
+
+    /// Takes in the parts of a file's current content that the cache lacks. `data` must span its whole allocation.
+    pub fn add(&mut self, ino: Ino, start: u64, data: &Bytes, origin: Origin) {
+        let range = start..start + data.len() as u64;
+        let (mut gaps, mut from) = (Vec::new(), start);
+        for (offset, part) in self.parts(ino, &range) {
             gaps.push(from..offset);
             from = offset + part.len() as u64;
         }
-        gaps.push(from..fill.range.end);
-        for (offset, part) in gaps.iter().filter_map(|gap| overlap(fill.range.start, data, gap)) {
-            let slot = self.draw();
-            self.bytes += part.len() as u64 + EXTENT_OVERHEAD;
-            self.slots.insert(slot, (fill.ino, offset));
-            self.extents.insert((fill.ino, offset), Extent { data: part.to_vec(), slot });
+        gaps.push(from..range.end);
+        for (offset, part) in gaps.iter().filter_map(|gap| overlap(start, data, gap)) {
+            // A slice would keep more memory than it accounts for.
+            let data = if part.len() == data.len() { data.clone() } else { Bytes::copy_from_slice(part) };
+            let extent = Extent { data, origin, slot: self.draw() };
+            self.bytes += extent.bytes();
+            self.read_bytes += if origin == Origin::Read { extent.bytes() } else { 0 };
+            self.slots.insert(extent.slot, (ino, offset));
+            self.extents.insert((ino, offset), extent);
         }
     }
 
@@ -116,7 +152,10 @@ impl DataCache {
         let keys = self.keys_around(ino, &range);
         for (&(_, start), extent) in self.extents.range_mut(keys) {
             if let Some((at, part)) = overlap(offset, data, &(start..start + extent.data.len() as u64)) {
-                extent.data[length(at - start)..][..part.len()].copy_from_slice(part);
+                // This copies the extent only while it is shared.
+                let mut changed = BytesMut::from(mem::take(&mut extent.data));
+                changed[length(at - start)..][..part.len()].copy_from_slice(part);
+                extent.data = changed.freeze();
             }
         }
     }
@@ -127,7 +166,8 @@ impl DataCache {
         let keys = self.keys_around(ino, range);
         for (_, extent) in self.extents.extract_if(keys, |key, extent| overlap(key.1, &extent.data, range).is_some()) {
             self.slots.remove(&extent.slot);
-            self.bytes -= extent.data.len() as u64 + EXTENT_OVERHEAD;
+            self.bytes -= extent.bytes();
+            self.read_bytes -= if extent.origin == Origin::Read { extent.bytes() } else { 0 };
         }
     }
 

@@ -16,6 +16,7 @@ use types::ErrorKind;
 use super::{
     State, Volume,
     cache::{Grant, Open},
+    data_cache::Origin,
     io::{Need, PARALLEL_OBJECTS},
     mirror::{Mirror, PageUse},
     session_state::Access,
@@ -59,6 +60,17 @@ impl State {
         let opens = self.leases.get_mut(ino).into_iter().flat_map(|node| node.opens.values_mut());
         opens.for_each(|open| (open.error, open.fails_write, open.fails_close) = (Some(errno), true, true));
         self.write_errors.add(ino, errno);
+    }
+
+    /// Caches the data of a flush that has just started, without a copy. If the flush fails, the lease ends, and with
+    /// it the file's cached data.
+    fn cache_flush(&mut self, ino: Ino, cache_bytes: u64) {
+        if self.keeps_shared(ino) && self.leases[ino].writes_pages {
+            for (offset, data) in self.leases[ino].buffer.flushing() {
+                self.data.add(ino, *offset, data, Origin::Flush);
+            }
+            self.trim_data(cache_bytes);
+        }
     }
 
     fn open(&mut self, ino: Ino, handle: Handle) -> Result<&mut Open> {
@@ -180,6 +192,7 @@ impl Volume {
             WriteIntent { offset: (!appends).then_some(offset), length: if is_first_part { most } else { length } };
         let attempt = |state: &mut State, inode: Inode| {
             state.check_write(ino, handle)?;
+            state.open_node(ino, handle)?.writes_pages = route == Route::Cached;
             let written = self.try_buffer(state, (ino, &inode), intent, data, &Credentials::root())?;
             self.end_split_append(state, ino);
             let Some(written) = written else { return Ok(None) };
@@ -441,6 +454,7 @@ impl Volume {
         let earlier = StoredData::dense(grant.stored_end, grant.created);
         let (context, range, operations) = (Arc::clone(&grant.context), grant.range(), node.buffer.start_flush());
         node.flushes_started += 1;
+        state.cache_flush(ino, self.front_end.cache_bytes());
         let (volume, generation, access) = (Arc::clone(self), state.session.generation(), state.session.access());
         self.runtime.spawn(async move {
             let (stored_end, result) = match access {

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
+use bytes::Bytes;
 use filesystem::{
     Credentials, Errno, FileSystem, MountOptions, OBJECT_BYTES, Result, SetAttr, VolumeAdmin, kernel::Route,
 };
@@ -14,7 +15,7 @@ use super::{
     run,
     world::{Host, World, pause},
 };
-use crate::harness::{ROOT, create, list, mkdir, put, stat, unlink};
+use crate::harness::{READ_ONLY, ROOT, create, list, mkdir, put, stat, unlink};
 
 const MIB: u64 = 1 << 20;
 /// Entries in a page of a listing.
@@ -178,6 +179,51 @@ fn after_a_small_write_only_what_exceeds_the_cache_is_read_again() {
             assert!(pass == 0 || read <= 3 * size.saturating_sub(MIB), "pass {pass} read {read} of {size} bytes");
             assert!(fs.cache_usage().data_bytes <= MIB);
         }
+        Ok(())
+    });
+}
+
+#[test]
+fn of_a_file_written_through_the_page_cache_only_what_exceeds_the_cache_is_read() {
+    const BLOCK: u32 = 16 << 10;
+    at_both_sizes(8, async |world, blocks| {
+        let (fs, size) = (small_mount(world).await, blocks * u64::from(BLOCK));
+        attach_kernel(&fs, false);
+        let content = |block: u64| Bytes::from(block.to_le_bytes().repeat(BLOCK as usize / 8));
+        for (path, route) in [("/direct", Route::Direct), ("/cached", Route::Cached)] {
+            let file = create(&fs, path, 0).await?;
+            for block in 0..blocks {
+                fs.write_for_kernel(file, (block * u64::from(BLOCK), false), &content(block), route).await?;
+                fs.fdatasync(file).await?;
+            }
+            let cached = fs.cache_usage().data_bytes;
+            assert!(cached <= if route == Route::Cached { MIB } else { 0 }, "{path} keeps {cached} bytes");
+            fs.close(file).await?;
+        }
+        let file = fs.open(stat(&fs, "/cached").await?.id, READ_ONLY, ROOT).await?;
+        world.lock().read_bytes = 0;
+        for block in 0..blocks {
+            assert!(fs.read_for_kernel(file, block * u64::from(BLOCK), BLOCK, Route::Cached).await? == content(block));
+        }
+        let read = world.lock().read_bytes;
+        assert!(read <= 3 * size.saturating_sub(MIB), "read {read} of {size} bytes");
+        Ok(())
+    });
+}
+
+#[test]
+fn data_that_was_only_written_displaces_no_metadata() {
+    at_both_sizes(60, async |world, files| {
+        fill(world, files).await?;
+        let fs = small_mount(world).await;
+        attach_kernel(&fs, false);
+        let (file, block) = (create(&fs, "/log", 0).await?, Bytes::from(vec![7; 16 << 10]));
+        for number in 0..100 {
+            fs.write_for_kernel(file, (number << 14, false), &block, Route::Cached).await?;
+            fs.fdatasync(file).await?;
+        }
+        list_long(&fs, "/d").await?;
+        assert_eq!(cost(world, list_long(&fs, "/d")).await?, (0, 0), "{:?}", fs.cache_usage());
         Ok(())
     });
 }

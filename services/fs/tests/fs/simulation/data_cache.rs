@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use filesystem::{Errno, SetAttr, kernel::Route};
+use futures::FutureExt;
 use tests_kit::{count, for_each_seed_in_parallel};
 use types::SeededRandom;
 
@@ -28,7 +29,9 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom) -> filesystem::R
         let (fs, handle) = if random.chance(1, 8) { (&other, foreign) } else { (&one, file) };
         let [offset, length, end] = [0, 1, 90].map(|least| least + u8::try_from(random.below(100)).unwrap());
         let (range, data) = (usize::from(offset)..usize::from(offset + length), vec![value; length.into()]);
-        let (kind, delay) = (random.below(10), random.below(3));
+        let (kind, delay) = (random.below(14), random.below(3));
+        let write_pages =
+            async || one.write_for_kernel(file, (offset.into(), false), &data.clone().into(), Route::Cached).await;
         let change = async {
             pause(delay).await;
             match kind {
@@ -45,10 +48,16 @@ async fn scenario(world: &Arc<World>, mut random: SeededRandom) -> filesystem::R
                 2 => {
                     one.fsync(file).await.and(other.fsync(foreign).await)?;
                     world.lock().is_full = true;
-                    one.write(file, offset.into(), &data).await?;
+                    write_pages().await?;
                     assert_eq!(one.fsync(file).await, Err(Errno::ENOSPC));
                     world.lock().is_full = false;
                     Ok(())
+                }
+                // The next change may meet the flush, which shares its memory with the cache.
+                3..7 => {
+                    model[range].copy_from_slice(&data);
+                    write_pages().await?;
+                    one.fsync(file).now_or_never().unwrap_or(Ok(()))
                 }
                 _ => {
                     model[range].copy_from_slice(&data);
