@@ -6,7 +6,7 @@ use types::{Error, Result, VolumeId, limits};
 use super::{
     bounds::{check_command, check_forwarded, check_map_share},
     field::{Record, choice, enumeration, newtype, record},
-    stream::{Decoder, Encoder, Shared},
+    stream::{Decoder, Encoder},
 };
 use crate::{
     ClientClaim, ClusterListener, CommandAnswer, CommandId, CommandRequest, ControlReply, ControlRequest,
@@ -96,8 +96,7 @@ pub(super) fn decode<T: Record>(what: &str, bytes: &[u8]) -> Result<T> {
         let (length, limit) = (bytes.len(), limits::CONTROL_MESSAGE_BYTES_MAX);
         return Err(Error::invalid(format!("the {what} has {length} bytes; the limit is {limit}")));
     }
-    let mut shared = Shared::default();
-    let mut input = Decoder::new(bytes, &mut shared);
+    let mut input = Decoder::new(bytes, Bytes::new());
     super::message::check_version(what, &mut input, VERSION).map_err(|error| error.context(format!("read {what}")))?;
     T::take_fields(&mut input).map_err(|error| error.context(format!("read {what}")))
 }

@@ -30,7 +30,7 @@ pub(super) trait Record: Sized {
 }
 
 /// What a field became, or why the record cannot be.
-#[inline]
+#[inline(always)]
 pub(super) fn finish<T: Field>(slot: Option<T>, name: &str) -> Result<T> {
     match slot.or_else(T::absent) {
         Some(value) => Ok(value),
@@ -46,7 +46,7 @@ fn too_large(value: u64, type_name: &str) -> Error {
 macro_rules! integers {
     ($($type:ty),*) => {$(
         impl Element for $type {
-            #[inline]
+            #[inline(always)]
             fn put_one(&self, tag: u32, out: &mut Encoder) {
                 out.integer(tag, u64::from(*self));
             }
@@ -57,6 +57,7 @@ macro_rules! integers {
             }
         }
         impl Field for $type {
+            #[inline(always)]
             fn put(&self, tag: u32, out: &mut Encoder) {
                 if *self != 0 {
                     self.put_one(tag, out);
@@ -471,6 +472,7 @@ macro_rules! newtype {
             }
         }
         impl $crate::encoding::field::Field for $type {
+            #[inline(always)]
             fn put(&self, tag: u32, out: &mut $crate::encoding::stream::Encoder) {
                 $crate::encoding::field::Field::put(&self.0, tag, out);
             }

@@ -9,19 +9,16 @@ use types::{Epoch, Error, Result, limits};
 
 use super::{
     field::{Record, newtype, record},
-    stream::{Decoder, Encoder, Shared},
+    stream::{Decoder, Encoder},
 };
 use crate::{
-    ClientOp, ClientReply, MapShare, Message, NetworkStack, Notification, PgMessage, Ping, Pong, VerifyPage,
+    ClientOp, ClientReply, MapShare, Message, NetworkStack, Notification, PgBody, PgMessage, Ping, Pong, VerifyPage,
     VerifyRequest,
 };
 
 /// Version of message bodies written here, and the oldest reader that understands them.
 const VERSION: u8 = 1;
 const OLDEST_READER: u8 = 1;
-
-/// Bytes of an ordinary body: an operation with one write, or its replication with two log keys.
-const BODY_CAPACITY: usize = 512;
 
 /// Reserved in every message for padding.
 const PADDING_TAG: u32 = 2000;
@@ -96,6 +93,15 @@ impl Message {
     }
 }
 
+/// Enough bytes for the usual body of such a message. Most messages are short replies, and small blocks are cheaper.
+fn body_capacity(message: &Message) -> usize {
+    match message {
+        Message::ClientReply(_) => 112,
+        Message::Pg(message) if matches!(message.body, PgBody::Replicated { .. }) => 64,
+        _ => 512,
+    }
+}
+
 /// The bytes of a message. Bulk bytes are shared, not copied.
 pub fn encode_message(message: &Message) -> EncodedMessage {
     encode_padded_message(message, 0)
@@ -103,7 +109,7 @@ pub fn encode_message(message: &Message) -> EncodedMessage {
 
 /// Encodes a message with an additional field of `padding_bytes` zeroes, which readers of every release skip.
 pub fn encode_padded_message(message: &Message, padding_bytes: usize) -> EncodedMessage {
-    let mut out = Encoder::with_payload(BODY_CAPACITY);
+    let mut out = Encoder::with_payload(body_capacity(message));
     out.raw_byte(VERSION);
     out.raw_byte(OLDEST_READER);
     match message {
@@ -150,19 +156,16 @@ fn check_part(what: &str, length: usize, limit: usize) -> Result<()> {
     Err(Error::invalid(format!("the {what} has {length} bytes; the limit is {limit}")))
 }
 
-fn decode(kind: u16, body: &[u8], mut payload: Bytes) -> Result<Message> {
-    let mut none = Shared::default();
-    check_version("message", &mut Decoder::new(body, &mut none), VERSION)?;
-    // `check_version` has read two bytes.
+fn decode(kind: u16, body: &[u8], payload: Bytes) -> Result<Message> {
     let spilled;
-    let fields = if body.len() == 2 {
+    let mut input = Decoder::new(body, payload);
+    check_version("message", &mut input, VERSION)?;
+    // `check_version` has read two bytes.
+    if body.len() == 2 {
+        let mut payload = input.into_payload();
         spilled = take_spilled(&mut payload)?;
-        &spilled[..]
-    } else {
-        &body[2..]
-    };
-    let mut shared = Shared::from(payload);
-    let mut input = Decoder::new(fields, &mut shared);
+        input = Decoder::new(&spilled, payload);
+    }
     let message = match kind {
         1 => Message::ClientOp(Box::new(ClientOp::take_fields(&mut input)?)),
         2 => Message::ClientReply(Box::new(ClientReply::take_fields(&mut input)?)),
@@ -179,8 +182,9 @@ fn decode(kind: u16, body: &[u8], mut payload: Bytes) -> Result<Message> {
         200 => Message::Mds(MdsMessage::take_fields(&mut input)?.content),
         _ => return Err(Error::invalid("unknown message kind")),
     };
-    if !shared.payload.is_empty() {
-        return Err(Error::invalid(format!("{} payload bytes belong to no field", shared.payload.len())));
+    let unused = input.into_payload();
+    if !unused.is_empty() {
+        return Err(Error::invalid(format!("{} payload bytes belong to no field", unused.len())));
     }
     Ok(message)
 }

@@ -76,32 +76,36 @@ impl Record for ObjectId {
     }
 
     fn take_fields(input: &mut Decoder<'_>) -> Result<Self> {
-        let (mut pool, mut hash) = (None, None);
-        let (mut namespace, mut key, mut name): (&[u8], &[u8], &[u8]) = (&[], &[], &[]);
-        let (mut snapshot, mut generation, mut shard) = (SnapshotId::HEAD, GENERATION_NONE, ShardId::WHOLE);
-        while let Some((tag, wire)) = input.next_key()? {
-            match tag {
-                1 => Field::take(&mut pool, wire, input)?,
-                2 => hash = Some(input.fixed32(wire)?),
-                3 => namespace = input.delimited(wire)?,
-                4 => key = input.delimited(wire)?,
-                5 => name = input.delimited(wire)?,
-                6 => snapshot = SnapshotId::take_one(wire, input)?,
-                7 => generation = u64::take_one(wire, input)?,
-                8 => shard = ShardId(unzigzag(input.integer(wire)?)?),
-                _ => input.skip(wire)?,
-            }
-        }
-        let name = input.object_name(namespace, key, name);
-        let hash = finish(hash, "ObjectId.hash")?;
-        let pool = finish(pool, "ObjectId.pool")?;
-        let object = Self { pool, hash, name, snapshot, generation, shard };
-        check_object_id(&object)?;
-        Ok(object)
+        input.object_id(take_object_id)
     }
 }
 record_field!(ObjectId);
 impl Listed for ObjectId {}
+
+fn take_object_id(input: &mut Decoder<'_>) -> Result<ObjectId> {
+    let (mut pool, mut hash) = (None, None);
+    let (mut namespace, mut key, mut name): (&[u8], &[u8], &[u8]) = (&[], &[], &[]);
+    let (mut snapshot, mut generation, mut shard) = (SnapshotId::HEAD, GENERATION_NONE, ShardId::WHOLE);
+    while let Some((tag, wire)) = input.next_key()? {
+        match tag {
+            1 => Field::take(&mut pool, wire, input)?,
+            2 => hash = Some(input.fixed32(wire)?),
+            3 => namespace = input.delimited(wire)?,
+            4 => key = input.delimited(wire)?,
+            5 => name = input.delimited(wire)?,
+            6 => snapshot = SnapshotId::take_one(wire, input)?,
+            7 => generation = u64::take_one(wire, input)?,
+            8 => shard = ShardId(unzigzag(input.integer(wire)?)?),
+            _ => input.skip(wire)?,
+        }
+    }
+    let name = ObjectName { namespace: namespace.to_vec(), key: key.to_vec(), name: name.to_vec() }.into();
+    let hash = finish(hash, "ObjectId.hash")?;
+    let pool = finish(pool, "ObjectId.pool")?;
+    let object = ObjectId { pool, hash, name, snapshot, generation, shard };
+    check_object_id(&object)?;
+    Ok(object)
+}
 
 /// Left out for a whole copy, so that messages of replicated pools do not carry it.
 impl Field for ShardId {

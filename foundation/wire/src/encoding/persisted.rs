@@ -9,7 +9,7 @@ use types::{Error, Result};
 use super::{
     field::{Record, record},
     message::check_version,
-    stream::{Decoder, Encoder, Shared},
+    stream::{Decoder, Encoder},
 };
 use crate::{
     InconsistentObject, LogEntry, MissingObject, ObjectInfo, PastInterval, PgHistory, PgInfo, RequestOutcome,
@@ -51,8 +51,7 @@ fn encode((version, oldest_reader): (u8, u8), capacity: usize, value: &impl Reco
 }
 
 fn decode<T: Record>(what: &str, (version, _): (u8, u8), bytes: &[u8]) -> Result<T> {
-    let mut shared = Shared::default();
-    let mut input = Decoder::new(bytes, &mut shared);
+    let mut input = Decoder::new(bytes, Bytes::new());
     check_version(what, &mut input, version)
         .and_then(|()| T::take_fields(&mut input))
         .map_err(|error| Error::damaged(format!("read a stored {what}: {}", error.message)))

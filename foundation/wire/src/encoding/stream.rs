@@ -3,13 +3,16 @@
 //! Nearly all keys, lengths and numbers have one byte, and a replicated write has some two hundred of them: what handles one byte
 //! is inlined where it is used, all else stays in functions of its own.
 
-use std::{fmt, sync::Arc};
+use std::fmt;
 
 use bytes::Bytes;
-use types::{Error, ObjectName, Result};
+use types::{Error, ObjectId, Result};
 
 /// Nesting of records at which reading stops; the deepest real value has 7.
 const DEPTH_MAX: u32 = 24;
+
+/// The length of a varint of 64 bits.
+const VARINT_BYTES_MAX: usize = 10;
 
 /// Bytes from which a blob rides in the payload instead of in the body: below, a copy costs less than one more
 /// buffer in a vectored write.
@@ -26,20 +29,27 @@ pub(super) enum WireType {
     Delimited = 2,
     /// A length; the bytes stand in the payload.
     Payload = 3,
+    /// Not assigned, like the last two. They have variants so that reading a key needs no check; reading its value fails.
+    Unknown4 = 4,
     /// Four bytes, little-endian.
     Fixed32 = 5,
+    Unknown6 = 6,
+    Unknown7 = 7,
 }
 
 impl WireType {
+    /// The wire type in the three lowest bits of a key.
     #[inline]
-    fn from_number(number: u64) -> Option<Self> {
-        match number {
-            0 => Some(Self::Varint),
-            1 => Some(Self::Fixed64),
-            2 => Some(Self::Delimited),
-            3 => Some(Self::Payload),
-            5 => Some(Self::Fixed32),
-            _ => None,
+    fn of_key(key: u64) -> Self {
+        match key & 7 {
+            0 => Self::Varint,
+            1 => Self::Fixed64,
+            2 => Self::Delimited,
+            3 => Self::Payload,
+            4 => Self::Unknown4,
+            5 => Self::Fixed32,
+            6 => Self::Unknown6,
+            _ => Self::Unknown7,
         }
     }
 }
@@ -51,20 +61,18 @@ pub(super) fn invalid(problem: fmt::Arguments<'_>) -> Error {
     Error::invalid(problem.to_string())
 }
 
-/// A varint's bytes and how many of them count.
-fn varint_bytes(mut value: u64) -> ([u8; 10], usize) {
-    let mut bytes = [0; 10];
-    let mut length = 0;
-    loop {
-        let low = value.to_le_bytes()[0] & 0x7f;
-        value >>= 7;
-        if value == 0 {
-            bytes[length] = low;
-            return (bytes, length + 1);
+/// Writes a varint at the beginning of `room`, and returns its length.
+#[inline]
+fn put_varint(room: &mut [u8; VARINT_BYTES_MAX], mut value: u64) -> usize {
+    for (index, byte) in room.iter_mut().enumerate() {
+        *byte = value.to_le_bytes()[0];
+        if value < 0x80 {
+            return index + 1;
         }
-        bytes[length] = low | 0x80;
-        length += 1;
+        *byte |= 0x80;
+        value >>= 7;
     }
+    VARINT_BYTES_MAX
 }
 
 /// Writes a body, and gathers the payload beside it where there is one.
@@ -99,48 +107,54 @@ impl Encoder {
         self.body.push(byte);
     }
 
-    #[inline]
-    fn varint(&mut self, value: u64) {
-        if value < 0x80 {
-            self.body.push(value.to_le_bytes()[0]);
-        } else {
-            self.long_varint(value);
-        }
+    /// Writes `first`, and a varint behind it. The body grows once, and not for each byte.
+    #[inline(never)]
+    fn byte_and_varint(&mut self, first: u8, value: u64) {
+        let begin = self.body.len();
+        self.body.extend_from_slice(&[0; 1 + VARINT_BYTES_MAX]);
+        let [byte, room @ ..] = self.body.last_chunk_mut::<{ 1 + VARINT_BYTES_MAX }>().expect("it was just added");
+        *byte = first;
+        let length = put_varint(room, value);
+        self.body.truncate(begin + 1 + length);
     }
 
     #[inline(never)]
-    fn long_varint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.body.push(value.to_le_bytes()[0] | 0x80);
-            value >>= 7;
-        }
-        self.body.push(value.to_le_bytes()[0]);
+    fn varint(&mut self, value: u64) {
+        let mut room = [0; VARINT_BYTES_MAX];
+        let length = put_varint(&mut room, value);
+        self.body.extend_from_slice(&room[..length]);
     }
 
-    /// A key, and the number or length behind it.
-    #[inline]
+    /// A key, and the number or length behind it. The tag is a constant, so inlining leaves one comparison.
+    #[inline(always)]
     fn key_and_varint(&mut self, tag: u32, wire: WireType, value: u64) {
         let key = u64::from(tag) << 3 | wire as u64;
         if key | value < 0x80 {
             self.body.extend_from_slice(&[key.to_le_bytes()[0], value.to_le_bytes()[0]]);
+        } else if key < 0x80 {
+            self.byte_and_varint(key.to_le_bytes()[0], value);
         } else {
-            self.key(tag, wire);
+            self.varint(key);
             self.varint(value);
         }
     }
 
     #[inline]
     fn key(&mut self, tag: u32, wire: WireType) {
-        self.varint(u64::from(tag) << 3 | wire as u64);
+        match u64::from(tag) << 3 | wire as u64 {
+            short @ ..0x80 => self.body.push(short.to_le_bytes()[0]),
+            long => self.varint(long),
+        }
     }
 
     /// A number.
-    #[inline]
+    #[inline(always)]
     pub(super) fn integer(&mut self, tag: u32, value: u64) {
         self.key_and_varint(tag, WireType::Varint, value);
     }
 
     /// A number that is evenly spread over its range, as hashes and checksums are.
+    #[inline]
     pub(super) fn fixed32(&mut self, tag: u32, value: u32) {
         self.key(tag, WireType::Fixed32);
         self.body.extend_from_slice(&value.to_le_bytes());
@@ -157,8 +171,7 @@ impl Encoder {
         match &mut self.payload {
             Some(payload) if bytes.len() >= BULK_BYTES_MIN => {
                 payload.push(bytes.clone());
-                self.key(tag, WireType::Payload);
-                self.varint(bytes.len() as u64);
+                self.key_and_varint(tag, WireType::Payload, bytes.len() as u64);
             }
             _ => self.delimited(tag, bytes),
         }
@@ -180,38 +193,33 @@ impl Encoder {
     #[inline(never)]
     fn insert_long_length(&mut self, begin: usize) {
         let (length_at, end) = (begin - 1, self.body.len());
-        let (bytes, length) = varint_bytes((end - begin) as u64);
+        let mut bytes = [0; VARINT_BYTES_MAX];
+        let length = put_varint(&mut bytes, (end - begin) as u64);
         self.body.resize(end + length - 1, 0);
         self.body.copy_within(begin..end, begin + length - 1);
         self.body[length_at..length_at + length].copy_from_slice(&bytes[..length]);
     }
 }
 
-/// What a reader and those of the records within its record share.
-#[derive(Default)]
-pub(super) struct Shared {
-    /// Bulk bytes that no field has taken.
-    pub payload: Bytes,
-    /// The object name that was read last.
-    name: Option<Arc<ObjectName>>,
-}
-
-impl From<Bytes> for Shared {
-    fn from(payload: Bytes) -> Self {
-        Self { payload, name: None }
-    }
-}
-
 /// Reads a body and takes bulk bytes from the payload in the order in which the body names them.
 pub(super) struct Decoder<'a> {
+    /// What is left of the innermost record.
     input: &'a [u8],
-    shared: &'a mut Shared,
+    /// Bulk bytes that no field has taken.
+    payload: Bytes,
+    /// The object id that was read last, and its bytes.
+    last_object: Option<(&'a [u8], ObjectId)>,
     depth: u32,
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn new(input: &'a [u8], shared: &'a mut Shared) -> Self {
-        Self { input, shared, depth: 0 }
+    pub(super) fn new(input: &'a [u8], payload: Bytes) -> Self {
+        Self { input, payload, last_object: None, depth: 0 }
+    }
+
+    /// The bulk bytes that no field has taken.
+    pub(super) fn into_payload(self) -> Bytes {
+        self.payload
     }
 
     #[inline]
@@ -246,8 +254,12 @@ impl<'a> Decoder<'a> {
 
     #[inline(never)]
     fn long_varint(&mut self) -> Result<u64> {
+        if let [low @ 0x80..=0xff, high @ ..0x80, rest @ ..] = self.input {
+            self.input = rest;
+            return Ok(u64::from(low & 0x7f) | u64::from(*high) << 7);
+        }
         let mut value = 0u64;
-        for (index, &byte) in self.input.iter().enumerate().take(10) {
+        for (index, &byte) in self.input.iter().enumerate().take(VARINT_BYTES_MAX) {
             if index == 9 && byte > 1 {
                 break;
             }
@@ -270,20 +282,19 @@ impl<'a> Decoder<'a> {
     pub(super) fn next_key(&mut self) -> Result<Option<(u32, WireType)>> {
         match self.input {
             [] => Ok(None),
-            [key @ ..0x80, rest @ ..] if let Some(wire) = WireType::from_number(u64::from(key & 7)) => {
+            [key @ ..0x80, rest @ ..] => {
                 self.input = rest;
-                Ok(Some((u32::from(key >> 3), wire)))
+                Ok(Some((u32::from(key >> 3), WireType::of_key(u64::from(*key)))))
             }
-            _ => self.unusual_key().map(Some),
+            _ => self.long_key().map(Some),
         }
     }
 
     #[inline(never)]
-    fn unusual_key(&mut self) -> Result<(u32, WireType)> {
-        let key = self.varint()?;
+    fn long_key(&mut self) -> Result<(u32, WireType)> {
+        let key = self.long_varint()?;
         let tag = u32::try_from(key >> 3).map_err(|_| Error::invalid("a field's tag exceeds 32 bits"))?;
-        let wire = WireType::from_number(key & 7);
-        Ok((tag, wire.ok_or_else(|| invalid(format_args!("wire type {} is unknown", key & 7)))?))
+        Ok((tag, WireType::of_key(key)))
     }
 
     #[inline]
@@ -320,7 +331,7 @@ impl<'a> Decoder<'a> {
 
     fn take_payload(&mut self) -> Result<Bytes> {
         let length = self.length()?;
-        let payload = &mut self.shared.payload;
+        let payload = &mut self.payload;
         if length > payload.len() {
             let left = payload.len();
             return Err(Error::invalid(format!("{length} payload bytes are announced where {left} are left")));
@@ -328,14 +339,19 @@ impl<'a> Decoder<'a> {
         Ok(payload.split_to(length))
     }
 
-    /// An object's name. A write names its object in each of its steps, so the one before is mostly the same and is shared.
-    pub(super) fn object_name(&mut self, namespace: &[u8], key: &[u8], name: &[u8]) -> Arc<ObjectName> {
-        let is_same = |last: &&Arc<ObjectName>| last.name == name && last.namespace == namespace && last.key == key;
-        if let Some(last) = self.shared.name.as_ref().filter(is_same) {
-            return Arc::clone(last);
+    /// Reads the rest of the record as an object id. A write names its object in each of its sub-operations, so the same
+    /// bytes as before give the same id, which then shares its name.
+    #[inline]
+    pub(super) fn object_id(&mut self, read: impl FnOnce(&mut Self) -> Result<ObjectId>) -> Result<ObjectId> {
+        let (bytes, payload_bytes) = (self.input, self.payload.len());
+        if let Some((_, object)) = self.last_object.as_ref().filter(|(last, _)| *last == bytes) {
+            self.input = &[];
+            return Ok(object.clone());
         }
-        let name = ObjectName { namespace: namespace.to_vec(), key: key.to_vec(), name: name.to_vec() };
-        Arc::clone(self.shared.name.insert(name.into()))
+        let object = read(self)?;
+        // A field of a later release could be in the payload, and would then have to be skipped each time.
+        self.last_object = (self.payload.len() == payload_bytes).then(|| (bytes, object.clone()));
+        Ok(object)
     }
 
     /// Bytes: from the payload as a slice of it, or a copy from the body (a slice would keep the body alive).
@@ -348,13 +364,17 @@ impl<'a> Decoder<'a> {
 
     /// A record within the record.
     #[inline]
-    pub(super) fn nested<T>(&mut self, wire: WireType, read: impl FnOnce(&mut Decoder<'_>) -> Result<T>) -> Result<T> {
-        let input = self.delimited(wire)?;
-        let depth = self.depth + 1;
-        if depth > DEPTH_MAX {
+    pub(super) fn nested<T>(&mut self, wire: WireType, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        let inner = self.delimited(wire)?;
+        let depth = self.depth;
+        if depth >= DEPTH_MAX {
             return Err(invalid(format_args!("records are nested deeper than {DEPTH_MAX}")));
         }
-        read(&mut Decoder { input, shared: &mut *self.shared, depth })
+        let outer = std::mem::replace(&mut self.input, inner);
+        self.depth = depth + 1;
+        let value = read(self);
+        (self.input, self.depth) = (outer, depth);
+        value
     }
 
     /// Passes over a field that this reader does not know.
@@ -366,6 +386,64 @@ impl<'a> Decoder<'a> {
             WireType::Fixed32 => self.take(4).map(drop),
             WireType::Delimited => self.delimited(wire).map(drop),
             WireType::Payload => self.take_payload().map(drop),
+            WireType::Unknown4 | WireType::Unknown6 | WireType::Unknown7 => {
+                Err(invalid(format_args!("wire type {} is unknown", wire as u8)))
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{ObjectName, PoolId};
+
+    use super::*;
+    use crate::encoding::field::Element;
+
+    #[test]
+    fn numbers_of_every_length_are_read_back_under_short_and_long_keys() {
+        let numbers = (0..64).flat_map(|bit| [(1 << bit) - 1, 1 << bit]).chain([u64::MAX]);
+        for (number, tag) in numbers.flat_map(|number| [1, 15, 16, 2000].map(|tag| (number, tag))) {
+            let mut out = Encoder::inline(0);
+            out.integer(tag, number);
+            let body = out.finish().0;
+            let length = |value: u64| value.max(1).ilog2() as usize / 7 + 1;
+            assert_eq!(body.len(), length(u64::from(tag) << 3) + length(number));
+            let mut input = Decoder::new(&body, Bytes::new());
+            assert_eq!(input.next_key().unwrap(), Some((tag, WireType::Varint)));
+            assert_eq!(input.integer(WireType::Varint).unwrap(), number);
+            assert_eq!(input.next_key().unwrap(), None);
+        }
+    }
+
+    #[test]
+    fn a_field_of_an_unassigned_wire_type_is_neither_read_nor_skipped() {
+        for number in [4, 6, 7] {
+            let body = [8 | number, 0];
+            let mut input = Decoder::new(&body, Bytes::new());
+            let (_, wire) = input.next_key().unwrap().unwrap();
+            assert!(input.integer(wire).is_err() && input.bulk(wire).is_err() && input.fixed32(wire).is_err());
+            assert_eq!(input.skip(wire).unwrap_err().message, format!("wire type {number} is unknown"));
+        }
+    }
+
+    #[test]
+    fn a_repeated_object_id_takes_its_unknown_fields_from_the_payload_each_time() {
+        let mut out = Encoder::with_payload(0);
+        for _ in 0..2 {
+            out.nested(1, |out| {
+                out.integer(1, 3);
+                out.fixed32(2, 7);
+                out.delimited(5, b"name");
+                out.bulk(99, &vec![0; BULK_BYTES_MIN].into());
+            });
+        }
+        let (body, payload) = out.finish();
+        let mut input = Decoder::new(&body, payload.concat().into());
+        while let Some((_, wire)) = input.next_key().unwrap() {
+            let object = ObjectId::take_one(wire, &mut input).unwrap();
+            assert_eq!(object, ObjectId::head(PoolId(3), 7, ObjectName::new("name")));
+        }
+        assert!(input.into_payload().is_empty());
     }
 }
