@@ -1,6 +1,5 @@
 //! Frames: a fixed header, a body, a payload. The drawing stands in docs/internals/wire-format.md.
 
-use bytes::BufMut;
 use types::{Error, Result, limits};
 
 /// Bytes of a frame's header.
@@ -85,17 +84,16 @@ pub(super) fn put_frame(
     let payload_crc = buffers::checksum_of(payload.iter().map(|piece| &piece[..]));
     let length = |bytes: usize| u32::try_from(bytes).expect("the sender checked the limits");
     let begin = out.len();
-    out.reserve(HEADER_BYTES + body.len());
-    out.put_u32_le(0);
-    out.put_u32_le(payload_crc);
-    out.put_u16_le(kind);
-    out.put_u16_le(flags);
-    out.put_u32_le(length(body.len()));
-    out.put_u32_le(length(payload_bytes));
-    out.put_u32_le(0);
-    out.put_u64_le(sequence);
-    out.put_slice(body);
-    const _: () = assert!(HEADER_BYTES == 4 + 4 + 2 + 2 + 4 + 4 + 4 + 8, "the fields fill the header");
+    // The checksum at 0 is filled in last, and the four bytes at 20 are reserved.
+    let mut header = [0; HEADER_BYTES];
+    header[4..8].copy_from_slice(&payload_crc.to_le_bytes());
+    header[8..10].copy_from_slice(&kind.to_le_bytes());
+    header[10..12].copy_from_slice(&flags.to_le_bytes());
+    header[12..16].copy_from_slice(&length(body.len()).to_le_bytes());
+    header[16..20].copy_from_slice(&length(payload_bytes).to_le_bytes());
+    header[24..].copy_from_slice(&sequence.to_le_bytes());
+    out.extend_from_slice(&header);
+    out.extend_from_slice(body);
     let crc = crc32fast::hash(&out[begin + 4..]);
     out[begin..begin + 4].copy_from_slice(&crc.to_le_bytes());
 }

@@ -355,7 +355,9 @@ impl Outgoing {
         }
         let is_urgent = priority == Priority::Heartbeat || priority == Priority::Lease && queue.slow_until.is_some();
         let list = if is_urgent { &mut queue.urgent } else { &mut queue.ordinary };
-        list.extend(queued.take());
+        if let Some(queued) = queued.take() {
+            list.push_back(queued);
+        }
         drop(queue);
         self.ready.notify_one();
         Ok(())
@@ -476,13 +478,21 @@ struct Batch {
 
 impl Batch {
     /// Adds a frame. `lends` says of each piece of its payload whether there is a loan of it now.
-    fn put(&mut self, kind: u16, sequence: u64, body: &[u8], payload: Vec<Bytes>, lends: impl Fn(&Bytes) -> bool) {
-        let is_to_lend: SmallVec<bool, PIECES_USUAL> = payload.iter().map(lends).collect();
-        let flags = if is_to_lend.contains(&true) { FLAG_RECEIPT } else { 0 };
+    fn put(
+        &mut self,
+        kind: u16,
+        sequence: u64,
+        body: &[u8],
+        payload: Vec<Bytes>,
+        mut lends: impl FnMut(&Bytes) -> bool,
+    ) {
+        let lent: Vec<usize> = (0..payload.len()).filter(|index| lends(&payload[*index])).collect();
+        let flags = if lent.is_empty() { 0 } else { FLAG_RECEIPT };
         put_frame(&mut self.heads, kind, flags, sequence, body, &payload);
         let heads_end = self.heads.len();
-        let piece = |(bytes, is_to_lend)| Piece { heads_end, bytes, is_to_lend };
-        self.payloads.extend(payload.into_iter().zip(is_to_lend).map(piece));
+        for (index, bytes) in payload.into_iter().enumerate() {
+            self.payloads.push_back(Piece { heads_end, bytes, is_to_lend: lent.binary_search(&index).is_ok() });
+        }
     }
 
     /// What is not written, in order, up to the first piece that is to be lent.
@@ -576,8 +586,8 @@ impl Writer {
 
     fn put(&mut self, kind: u16, body: &[u8], payload: Vec<Bytes>) {
         self.sequence += 1;
-        let may_lend = self.may_lend && self.stream.socket().is_some();
         let lends = |piece: &Bytes| {
+            let may_lend = self.may_lend && self.stream.socket().is_some();
             let loan = may_lend.then(|| Loan::of(piece)).flatten();
             loan.map(|loan| self.outgoing.loans().add(self.sequence, loan)).is_some()
         };
