@@ -44,6 +44,26 @@ struct Object {
 }
 
 impl Object {
+    /// Applies a change that concerns no other object, and leaves this one in existence.
+    fn apply(&mut self, op: &StoreOp) {
+        match op {
+            StoreOp::Touch { .. } => {}
+            StoreOp::Write { offset, data, .. } => self.write(*offset, data),
+            StoreOp::Zero { extent, .. } => self.zero(*extent),
+            StoreOp::Truncate { size, .. } => self.truncate(*size),
+            StoreOp::SetXattrs { xattrs, .. } => set_all(&mut self.xattrs, xattrs),
+            StoreOp::RemoveXattr { name, .. } => drop(self.xattrs.remove(name)),
+            StoreOp::OmapSet { entries, .. } => set_all(&mut self.omap, entries),
+            StoreOp::OmapRemove { keys, .. } => keys.iter().for_each(|key| drop(self.omap.remove(key))),
+            StoreOp::OmapRemoveRange { begin, end, .. } => self.omap.retain(|key, _| key < begin || key >= end),
+            StoreOp::OmapClear { .. } => (self.omap, self.omap_header) = Default::default(),
+            StoreOp::OmapSetHeader { header, .. } => self.omap_header = header.clone(),
+            StoreOp::Remove { .. } | StoreOp::Clone { .. } | StoreOp::CloneRange { .. } => {
+                unreachable!("the table of objects applies these")
+            }
+        }
+    }
+
     fn write(&mut self, offset: u64, data: &Bytes) {
         let mut position = 0;
         while position < data.len() {
@@ -86,8 +106,9 @@ impl Object {
     fn truncate(&mut self, size: u64) {
         if size < self.size {
             let kept = size.div_ceil(UNIT_BYTES);
-            self.units.split_off(&kept);
-            self.damaged.split_off(&kept);
+            while let Some(last) = self.units.last_entry().filter(|last| *last.key() >= kept) {
+                self.damaged.remove(&last.remove_entry().0);
+            }
             let within = length_of(size % UNIT_BYTES);
             if within != 0 && self.units.contains_key(&(size / UNIT_BYTES)) {
                 self.change_unit(size / UNIT_BYTES, |bytes| bytes[within..].fill(0));
@@ -177,6 +198,16 @@ impl Object {
     }
 }
 
+/// Copies only the keys that are new.
+fn set_all(map: &mut BTreeMap<Vec<u8>, Bytes>, entries: &BTreeMap<Vec<u8>, Bytes>) {
+    for (key, value) in entries {
+        match map.get_mut(key) {
+            Some(old) => *old = value.clone(),
+            None => drop(map.insert(key.clone(), value.clone())),
+        }
+    }
+}
+
 /// Adds a range behind the others, merged with the last where they touch.
 pub(crate) fn push_extent(extents: &mut Vec<Extent>, from: u64, until: u64) {
     match extents.last_mut() {
@@ -207,48 +238,24 @@ struct State {
 }
 
 impl State {
-    fn apply(&mut self, op: &StoreOp) {
-        match op {
-            StoreOp::Touch { object } => self.change(object, |_| {}),
-            StoreOp::Write { object, offset, data } => self.change(object, |content| content.write(*offset, data)),
-            StoreOp::Zero { object, extent } => self.change(object, |content| content.zero(*extent)),
-            StoreOp::Truncate { object, size } => self.change(object, |content| content.truncate(*size)),
-            StoreOp::Remove { object } => self.replace(object, None),
-            StoreOp::Clone { source, target } => {
-                if source != target {
-                    let content = self.objects.get(source).cloned();
-                    self.replace(target, content);
+    /// Consecutive changes within one object look it up once.
+    fn apply(&mut self, ops: &[StoreOp]) {
+        let stays_within =
+            |op: &StoreOp| !matches!(op, StoreOp::Remove { .. } | StoreOp::Clone { .. } | StoreOp::CloneRange { .. });
+        for run in ops.chunk_by(|one, next| stays_within(one) && stays_within(next) && one.object() == next.object()) {
+            match &run[0] {
+                StoreOp::Remove { object } => self.replace(object, None),
+                StoreOp::Clone { source, target } => {
+                    if source != target {
+                        let content = self.objects.get(source).cloned();
+                        self.replace(target, content);
+                    }
                 }
-            }
-            StoreOp::CloneRange { source, target, extent } => {
-                let source = self.objects.get(source).cloned().unwrap_or_default();
-                self.change(target, |content| content.clone_range(&source, *extent));
-            }
-            StoreOp::SetXattrs { object, xattrs } => self.change(object, |content| {
-                content.xattrs.extend(xattrs.iter().map(|(name, value)| (name.clone(), value.clone())));
-            }),
-            StoreOp::RemoveXattr { object, name } => self.change(object, |content| {
-                content.xattrs.remove(name);
-            }),
-            StoreOp::OmapSet { object, entries } => self.change(object, |content| {
-                content.omap.extend(entries.iter().map(|(key, value)| (key.clone(), value.clone())));
-            }),
-            StoreOp::OmapRemove { object, keys } => self.change(object, |content| {
-                for key in keys {
-                    content.omap.remove(key);
+                StoreOp::CloneRange { source, target, extent } => {
+                    let source = self.objects.get(source).cloned().unwrap_or_default();
+                    self.change(target, |content| content.clone_range(&source, *extent));
                 }
-            }),
-            StoreOp::OmapRemoveRange { object, begin, end } => self.change(object, |content| {
-                if begin < end {
-                    content.omap.retain(|key, _| key < begin || key >= end);
-                }
-            }),
-            StoreOp::OmapClear { object } => self.change(object, |content| {
-                content.omap.clear();
-                content.omap_header = Bytes::new();
-            }),
-            StoreOp::OmapSetHeader { object, header } => {
-                self.change(object, |content| content.omap_header = header.clone());
+                first => self.change(first.object(), |content| run.iter().for_each(|op| content.apply(op))),
             }
         }
     }
@@ -353,9 +360,7 @@ impl MemoryStore {
         if written > left {
             return Err(Error::full(format!("{written} bytes do not fit: {left} bytes are left on this store")));
         }
-        for op in &transaction.ops {
-            state.apply(op);
-        }
+        state.apply(&transaction.ops);
         Ok(())
     }
 
