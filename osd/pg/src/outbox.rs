@@ -12,7 +12,7 @@ use types::{
 use wire::{ChangedPart, ClientOp, ClientReply, OpFailure, OpSuccess, PgBody, PushChunk, ShardRead, ShardReply};
 
 use crate::{
-    Action, AfterCommit, CallOutcomes, ClassCalls, OpenOp, PeerId, SessionId, Ticket,
+    Action, AfterCommit, CallOutcomes, ClassCalls, OpenOp, PeerId, SessionId, Ticket, TicketMap,
     background::Permits,
     boundary,
     erasure::{ShardRequest, Waiter},
@@ -151,7 +151,7 @@ pub(crate) struct Outbox {
     shard: ShardId,
     actions: Vec<Action>,
     follow_ups: VecDeque<FollowUp>,
-    tickets: BTreeMap<Ticket, Pending>,
+    tickets: TicketMap<Pending>,
     ticket_next: u64,
     /// The object of each read of [`Self::read_unchanged`]; `None` once a transaction has changed it.
     guarded: BTreeMap<Ticket, Vec<Option<ObjectId>>>,
@@ -166,7 +166,7 @@ impl Outbox {
             shard,
             actions: Vec::new(),
             follow_ups: VecDeque::new(),
-            tickets: BTreeMap::new(),
+            tickets: TicketMap::default(),
             guarded: BTreeMap::new(),
             ticket_next: (u64::from(epoch.0) << 32) + 1,
         }
@@ -175,12 +175,12 @@ impl Outbox {
     /// Takes the caller's list of actions until [`Self::end_event`].
     pub fn begin_event(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.now = now;
-        self.actions = std::mem::take(actions);
+        std::mem::swap(&mut self.actions, actions);
     }
 
     pub fn end_event(&mut self, actions: &mut Vec<Action>) {
         assert!(self.follow_ups.is_empty(), "outbox.drained: {:?} was not run", self.follow_ups);
-        *actions = std::mem::take(&mut self.actions);
+        std::mem::swap(&mut self.actions, actions);
     }
 
     pub fn act(&mut self, action: Action) {
@@ -217,10 +217,10 @@ impl Outbox {
 
     /// The work that waited for a ticket; `None` if its interval has ended.
     pub fn complete(&mut self, ticket: Ticket) -> Option<Pending> {
-        self.tickets.remove(&ticket)
+        self.tickets.remove(ticket)
     }
 
-    pub fn tickets(&self) -> &BTreeMap<Ticket, Pending> {
+    pub fn tickets(&self) -> &TicketMap<Pending> {
         &self.tickets
     }
 

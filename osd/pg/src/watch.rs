@@ -375,7 +375,7 @@ impl WatchHandler<'_> {
 
     /// Called when a lease allows reads. A notify has read the list of watchers, so its reply needs the lease too.
     pub(crate) fn release_notifies(&mut self) {
-        if !self.lease.is_valid(self.out.now) {
+        if self.watches.finished.is_empty() || !self.lease.is_valid(self.out.now) {
             return;
         }
         for (open, success) in std::mem::take(&mut self.watches.finished) {

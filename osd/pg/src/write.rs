@@ -19,6 +19,7 @@ mod object;
 mod operations;
 mod pings;
 mod plan;
+mod queues;
 mod read;
 mod referral;
 mod relay;
@@ -33,10 +34,12 @@ use std::{
     sync::Arc,
 };
 
-use types::{LogVersion, ObjectId, RequestId, Result, StoreRead, Time};
+use types::{LogVersion, ObjectId, RequestId, Result, Time};
 use wire::{ClientOp, IoCounters, OpFailure, Replicate, SubOpResult};
 
 use self::{
+    load::Questions,
+    queues::ObjectQueues,
     referral::Referral,
     relay::{Hop, Relay},
     space::QuotaCeiling,
@@ -116,7 +119,7 @@ pub struct ObjectQueue {
     /// Whether the write in front has asked the store for what it must look at.
     loading: bool,
     /// What it has asked for, with the step that asks.
-    asked: Vec<(Option<usize>, StoreRead)>,
+    asked: Questions,
     /// What the write in front may go back to, once that is known.
     candidates: Option<Candidates>,
     /// What the write in front copies.
@@ -201,7 +204,7 @@ pub struct Writes {
     /// Operations that came while the PG could not serve.
     waiting: VecDeque<OpenOp>,
     /// Per object.
-    objects: BTreeMap<ObjectId, ObjectQueue>,
+    objects: ObjectQueues,
     /// In version order.
     in_flight: VecDeque<InFlight>,
     /// Versions of requests in flight.
@@ -257,7 +260,7 @@ impl Writes {
 
     /// Whether an operation on this head object is queued or running.
     pub fn is_in_use(&self, head: &ObjectId) -> bool {
-        self.objects.contains_key(head)
+        self.objects.get(head).is_some()
     }
 
     /// Whether some member has not committed a write of this head object.
@@ -295,7 +298,7 @@ impl Writes {
 
     /// Whether a write waits for the object that it copies.
     pub fn is_copying(&self) -> bool {
-        self.objects.values().any(|queue| matches!(queue.copy, CopyStage::Awaited))
+        self.objects.unordered().any(|queue| matches!(queue.copy, CopyStage::Awaited))
     }
 
     /// The interval ended: what has no answer, in the order of arrival.
@@ -303,7 +306,7 @@ impl Writes {
         let old = std::mem::take(self);
         (self.arrival_next, self.quota_ceiling, self.counters) = (old.arrival_next, old.quota_ceiling, old.counters);
         let mut open: Vec<OpenOp> = old.waiting.into();
-        open.extend(old.objects.into_values().flat_map(|queue| queue.waiting.into_iter().chain(queue.ahead)));
+        open.extend(old.objects.into_unordered().flat_map(|queue| queue.waiting.into_iter().chain(queue.ahead)));
         open.extend(old.in_flight.into_iter().map(|write| write.open));
         open.extend(old.reads.into_values().map(|read| read.open));
         open.extend(old.lists.into_values().map(|list| list.open));
@@ -331,7 +334,7 @@ impl Writes {
             let committed = self.committed_by_all(view, meta, peers);
             assert!(self.committed_to <= committed, "writes.committed: {} was said too early", self.committed_to);
         }
-        for (object, queue) in &self.objects {
+        for (object, queue) in self.objects.iter() {
             let in_flight = self.in_flight.iter().filter(|write| write.object == *object).count();
             assert_eq!(queue.in_flight as usize, in_flight, "writes.counted: {object}");
             let reads = self.reads.values().filter(|read| read.object == *object).count();

@@ -27,7 +27,7 @@ impl Pg {
 
     /// Whether this member is the primary and has not finished peering.
     pub fn is_peering(&self) -> bool {
-        self.is_primary() && !self.peering.stage().is_serving() && !self.peering.is_deferred()
+        !self.peering.stage().is_serving() && self.is_primary() && !self.peering.is_deferred()
     }
 
     /// The OSDs without which this primary cannot peer.
@@ -242,7 +242,7 @@ impl Pg {
     pub(super) fn visit_of(&self, event: &Event) -> Visit {
         let event = match event {
             Event::Committed(ticket) | Event::ReadDone { ticket, .. } | Event::Called { ticket, .. } => {
-                self.out.tickets().get(ticket).map_or_else(|| "AnswerOfThePast".to_owned(), first_word)
+                self.out.tickets().get(*ticket).map_or_else(|| "AnswerOfThePast".to_owned(), first_word)
             }
             Event::Peer { message, .. } => first_word(&message.body),
             Event::ClientOp { op, .. } if op.is_write() => "ClientWrite".to_owned(),
@@ -256,7 +256,7 @@ impl Pg {
     pub fn assert_invariants(&self) {
         if self.removal.is_some() {
             let is_writing = self.writes.objects_in_flight().next().is_some()
-                || matches!(self.out.tickets().values().next(), Some(Pending::Logged(_)));
+                || matches!(self.out.tickets().first(), Some((_, Pending::Logged(_))));
             assert!(
                 self.peers.is_empty() && !is_writing,
                 "removal.final: a replica that is being removed still serves"

@@ -86,7 +86,7 @@ impl WriteHandler<'_> {
     pub(crate) fn begin_own(&mut self, object: &ObjectId, op: Box<ClientOp>) {
         let open = OpenOp::new(self.writes.arrival_next, self.out.now, SessionId::OWN, op);
         self.writes.arrival_next += 1;
-        self.writes.objects.entry(object.clone()).or_default().waiting.push_back(open);
+        self.writes.objects.open(object).waiting.push_back(open);
         self.pump(object);
     }
 
@@ -130,7 +130,7 @@ impl WriteHandler<'_> {
             self.out.reply(self.view, open, Err(OpFailure { error, step: None }));
             return;
         }
-        let queue = self.writes.objects.entry(object.clone()).or_default();
+        let queue = self.writes.objects.open(&object);
         if queue.goes_ahead(&open.op) {
             queue.ahead.push_back(open)
         } else {
@@ -192,14 +192,12 @@ impl WriteHandler<'_> {
             return self.pump(&object.head_of_name());
         }
         while self.begin_next(object) {}
-        if self.writes.objects.get(object).is_some_and(super::ObjectQueue::is_idle) {
-            self.writes.objects.remove(object);
-        }
+        self.writes.objects.close_if_idle(object);
     }
 
     /// Everything that waits for something other than its object: space, a flag of the map.
     pub(crate) fn pump_all(&mut self) {
-        let objects: Vec<ObjectId> = self.writes.objects.keys().cloned().collect();
+        let objects: Vec<ObjectId> = self.writes.objects.iter().map(|(object, _)| object.clone()).collect();
         for object in objects {
             self.pump(&object);
         }
@@ -309,7 +307,7 @@ impl WriteHandler<'_> {
             let reads = asked.iter().map(|(_, read)| read.clone()).collect();
             if let Some(queue) = self.writes.objects.get_mut(object) {
                 queue.loading = true;
-                queue.asked = asked.into_vec();
+                queue.asked = asked;
                 if let Some(front) = queue.waiting.front_mut() {
                     front.stamps.begun = self.out.now;
                 }

@@ -49,13 +49,12 @@ pub fn reads_of(object: &ObjectId, op: &ClientOp, is_known: bool, candidates: &C
         {
             reads.push((Some(index), StoreRead::Meta { object: candidate.clone() }));
         }
-        reads.extend(reads_of_step(object, step, reader_checks).into_iter().flatten().map(|read| (Some(index), read)));
+        ask_for_step(object, step, reader_checks, |read| reads.push((Some(index), read)));
     }
     reads
 }
 
-fn reads_of_step(object: &ObjectId, op: &SubOp, reader_checks: bool) -> [Option<StoreRead>; 2] {
-    let one = |read| [Some(read), None];
+fn ask_for_step(object: &ObjectId, op: &SubOp, reader_checks: bool, mut ask: impl FnMut(StoreRead)) {
     let object = || object.clone();
     let page = |after: &[u8], prefix: &[u8], keys_max: u32| StoreRead::Omap {
         object: object(),
@@ -64,36 +63,37 @@ fn reads_of_step(object: &ObjectId, op: &SubOp, reader_checks: bool) -> [Option<
         keys_max: usize::try_from(keys_max).unwrap_or(usize::MAX).min(limits::PAGE_KEYS_MAX),
     };
     match op {
-        SubOp::Read(extent) if reader_checks => one(StoreRead::Unchecked { object: object(), extent: *extent }),
-        SubOp::Read(extent) => one(StoreRead::Data { object: object(), extent: *extent }),
-        SubOp::SparseRead(extent) => [
-            Some(StoreRead::Extents { object: object(), extent: *extent }),
-            Some(StoreRead::Data { object: object(), extent: *extent }),
-        ],
-        SubOp::MapExtents(extent) => one(StoreRead::Extents { object: object(), extent: *extent }),
+        SubOp::Read(extent) if reader_checks => ask(StoreRead::Unchecked { object: object(), extent: *extent }),
+        SubOp::Read(extent) => ask(StoreRead::Data { object: object(), extent: *extent }),
+        SubOp::SparseRead(extent) => {
+            ask(StoreRead::Extents { object: object(), extent: *extent });
+            ask(StoreRead::Data { object: object(), extent: *extent });
+        }
+        SubOp::MapExtents(extent) => ask(StoreRead::Extents { object: object(), extent: *extent }),
         SubOp::Checksum { extent, .. } => {
             let length = if extent.length == 0 { limits::OBJECT_BYTES_MAX } else { extent.length };
-            one(StoreRead::Data { object: object(), extent: Extent { offset: extent.offset, length } })
+            ask(StoreRead::Data { object: object(), extent: Extent { offset: extent.offset, length } })
         }
         SubOp::CompareExtent { offset, data } => {
             let extent = Extent { offset: *offset, length: data.len() as u64 };
-            one(StoreRead::Data { object: object(), extent })
+            ask(StoreRead::Data { object: object(), extent })
         }
         SubOp::OmapGet { after, prefix, keys_max } | SubOp::OmapGetNames { after, prefix, keys_max } => {
-            one(page(after, prefix, *keys_max))
+            ask(page(after, prefix, *keys_max))
         }
         // One key more tells whether the range goes on behind the page. A page begins behind a key; the first one is asked for
         // by its name.
         SubOp::OmapGetRange { begin, keys_max, .. } => {
             let keys_max = usize::try_from(*keys_max).unwrap_or(usize::MAX).min(limits::PAGE_KEYS_MAX) + 1;
-            let first = StoreRead::OmapKeys { object: object(), keys: vec![begin.clone()] };
-            let page = StoreRead::Omap { object: object(), after: begin.clone(), prefix: Vec::new(), keys_max };
-            [(!begin.is_empty()).then_some(first), Some(page)]
+            if !begin.is_empty() {
+                ask(StoreRead::OmapKeys { object: object(), keys: vec![begin.clone()] });
+            }
+            ask(StoreRead::Omap { object: object(), after: begin.clone(), prefix: Vec::new(), keys_max });
         }
-        SubOp::TrimClone { clone, .. } => one(StoreRead::Meta { object: object().at_snapshot(*clone) }),
-        SubOp::OmapGetKeys(keys) => one(StoreRead::OmapKeys { object: object(), keys: keys.clone() }),
-        SubOp::CompareOmap { key, .. } => one(StoreRead::OmapKeys { object: object(), keys: vec![key.clone()] }),
-        _ => [None, None],
+        SubOp::TrimClone { clone, .. } => ask(StoreRead::Meta { object: object().at_snapshot(*clone) }),
+        SubOp::OmapGetKeys(keys) => ask(StoreRead::OmapKeys { object: object(), keys: keys.clone() }),
+        SubOp::CompareOmap { key, .. } => ask(StoreRead::OmapKeys { object: object(), keys: vec![key.clone()] }),
+        _ => {}
     }
 }
 

@@ -96,7 +96,7 @@ impl Writes {
 
     /// How many of clients' operations have waited for an answer for so long. Those that wait for watchers do not count.
     pub(crate) fn count_waiting(&self, now: Time, for_at_least: Duration) -> usize {
-        let queued = self.objects.values().flat_map(|queue| queue.ahead.iter().chain(&queue.waiting));
+        let queued = self.objects.unordered().flat_map(|queue| queue.ahead.iter().chain(&queue.waiting));
         let active = self.in_flight.iter().map(|write| &write.open);
         let looking = self.reads.values().map(|read| &read.open).chain(self.lists.values().map(|list| &list.open));
         let all = self.waiting.iter().chain(queued).chain(active).chain(looking);

@@ -103,6 +103,10 @@ impl WriteHandler<'_> {
 
     /// Lets out what has an answer, if a lease allows it now.
     pub(crate) fn release_reads(&mut self) {
+        // The usual case, after each acknowledgement of a write.
+        if self.writes.reads.is_empty() && self.writes.lists.is_empty() && self.watches.is_empty() {
+            return;
+        }
         let answered = self.writes.reads.iter().filter(|(_, read)| read.outcome.is_some());
         self.release_among(answered.map(|(arrival, _)| *arrival).collect::<Vec<_>>());
     }

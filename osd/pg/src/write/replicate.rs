@@ -71,11 +71,11 @@ impl Writes {
 
 impl WriteHandler<'_> {
     /// Plans the write on what was loaded and sends it on its way.
-    pub(super) fn execute_write(&mut self, open: OpenOp, object: &ObjectId, loaded: Loaded) {
+    pub(super) fn execute_write(&mut self, open: OpenOp, object: &ObjectId, mut loaded: Loaded) {
         if is_trim(&open.op.ops) {
             return self.execute_trim(open, object, &loaded);
         }
-        let loaded = self.with_snapshots(&open, object, loaded);
+        self.add_snapshots(&open, object, &mut loaded);
         let version = self.meta.log().head().next_in(self.view.map.epoch());
         let numbers = Numbers { version, user_version: self.meta.info().last_user_version + 1 };
         let before = loaded.state.existing.as_ref();
@@ -109,7 +109,7 @@ impl WriteHandler<'_> {
                 self.watch_handler().note_watchers(object, &effect.next);
                 self.watch_handler().handle_watcher(&open, object, &effect.next);
                 let compression = after.and_then(|existing| self.view.compression_of(&existing.info));
-                let queue = self.writes.objects.entry(object.clone()).or_default();
+                let queue = self.writes.objects.open(object);
                 queue.state = Some(effect.next);
                 let clone = effect.clone.map(|clone| entry_of_clone(clone, &entry));
                 let entries: Vec<_> = clone.into_iter().chain([entry]).map(Arc::new).collect();
@@ -119,7 +119,7 @@ impl WriteHandler<'_> {
             }
             Err(failure) => {
                 entry.failure = Some(failure.clone());
-                let queue = self.writes.objects.entry(object.clone()).or_default();
+                let queue = self.writes.objects.open(object);
                 queue.state = Some(loaded.state.clone());
                 Planned {
                     entries: vec![Arc::new(entry)],
@@ -134,7 +134,7 @@ impl WriteHandler<'_> {
     }
 
     /// What the plan must know of the name's snapshots besides.
-    fn with_snapshots(&self, open: &OpenOp, object: &ObjectId, mut loaded: Loaded) -> Loaded {
+    fn add_snapshots(&self, open: &OpenOp, object: &ObjectId, loaded: &mut Loaded) {
         let existing = loaded.state.existing.as_ref();
         let since = existing.map_or(0, |existing| existing.info.snapshot_context.sequence);
         loaded.context = self.view.context_of(&open.op, since);
@@ -143,7 +143,6 @@ impl WriteHandler<'_> {
             let missing = self.meta.missing_of_name(object).into_iter().filter(ObjectId::is_clone);
             loaded.newest_clone = missing.map(|clone| clone.snapshot).chain(loaded.newest_clone).max();
         }
-        loaded
     }
 
     /// The write of a trim.
@@ -221,7 +220,7 @@ impl WriteHandler<'_> {
         open.stamps.begun = open.stamps.begun.max(open.since);
         open.stamps.prepared = self.out.now;
         let object = object.head_of_name();
-        self.writes.objects.entry(object.clone()).or_default().in_flight += 1;
+        self.writes.objects.open(&object).in_flight += 1;
         let write = InFlight {
             open,
             object,

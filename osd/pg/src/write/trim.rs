@@ -18,7 +18,7 @@ impl WriteHandler<'_> {
     pub(super) fn execute_trim(&mut self, open: OpenOp, object: &ObjectId, loaded: &Loaded) {
         let [SubOp::TrimClone { clone, snapshot, cloned_at }] = open.op.ops[..] else { return };
         self.out.follow_up(FollowUp::Trim(TrimProgress::Dequeued));
-        let queue = self.writes.objects.entry(object.clone()).or_default();
+        let queue = self.writes.objects.open(object);
         queue.state = Some(loaded.state.clone());
         let clone = object.at_snapshot(clone);
         let mut transaction = Transaction::of(vec![index::leave(self.view.pg, snapshot, cloned_at, &clone)]);
