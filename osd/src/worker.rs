@@ -154,7 +154,7 @@ impl Worker {
         // Later than all of them came: a lease that holds at this time held while each read of the turn was open.
         let now = boot_clock_now();
         events.drain(..).try_for_each(|event| self.hear(now, event))?;
-        ended.drain(..).try_for_each(|completion| self.hear_completion(now, completion))?;
+        self.hear_completions(now, ended)?;
         if self.machine.deadline().is_some_and(|deadline| deadline <= now) {
             if let Some(wait) = self.cpu_wait.take(now) {
                 self.give(now, Event::CpuWait(wait))?;
@@ -186,19 +186,23 @@ impl Worker {
         }
     }
 
-    fn hear_completion(&mut self, now: Time, completion: Completion) -> Result<()> {
-        match completion {
-            Completion::Read { owner, ticket, results } => self.give(now, Event::ReadDone { owner, ticket, results }),
-            Completion::Look(Look(look)) => {
-                look(&self.machine);
-                Ok(())
-            }
-            Completion::Commit { whose, result } => {
-                // A store that could not write is not to be trusted with anything more: the OSD goes down.
-                result.map_err(DeviceFailed)?;
-                whose.map_or(Ok(()), |(owner, ticket)| self.give(now, Event::Committed { owner, ticket }))
+    /// The machine gets all commits in one event, so that it can acknowledge them together.
+    fn hear_completions(&mut self, now: Time, ended: &mut VecDeque<Completion>) -> Result<()> {
+        let mut commits = Vec::new();
+        for completion in ended.drain(..) {
+            match completion {
+                Completion::Read { owner, ticket, results } => {
+                    self.give(now, Event::ReadDone { owner, ticket, results })?
+                }
+                Completion::Look(Look(look)) => look(&self.machine),
+                Completion::Commit { whose, result } => {
+                    // A store that could not write is not to be trusted with anything more: the OSD goes down.
+                    result.map_err(DeviceFailed)?;
+                    commits.extend(whose);
+                }
             }
         }
+        if commits.is_empty() { Ok(()) } else { self.give(now, Event::Committed(commits)) }
     }
 
     /// Gives the machine an event and carries out what it says, with everything that follows at once.
@@ -217,6 +221,9 @@ impl Worker {
     }
 
     fn carry_out(&mut self, now: Time) -> Result<()> {
+        if self.actions.is_empty() {
+            return Ok(());
+        }
         let mut actions = std::mem::take(&mut self.actions);
         let mut following = actions.drain(..);
         let mut encoder = Encoder::default();

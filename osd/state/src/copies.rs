@@ -170,15 +170,17 @@ impl Copies {
 
     /// The reads that are due, each with its primary, and the copies that have finished.
     pub fn poll(&mut self, now: Time, map: Option<&PublishedMap>) -> (Vec<(OsdId, ClientOp)>, Vec<Finished>) {
-        if self.open.is_empty() && self.own_answers.is_empty() {
-            return (Vec::new(), Vec::new());
-        }
         let replies = std::mem::take(&mut self.own_answers);
         let mut finished: Vec<Finished> = replies.into_iter().filter_map(|reply| self.hear(now, reply)).collect();
         let Some(map) = map.filter(|_| self.deadline() <= now) else { return (Vec::new(), finished) };
         let (reads, failed) = self.round(now, map);
         finished.extend(failed);
         (reads, finished)
+    }
+
+    /// Whether [`Self::poll`] can have nothing to do, which is the usual case after an event.
+    pub fn is_idle(&self) -> bool {
+        self.open.is_empty() && self.own_answers.is_empty()
     }
 
     fn next_question(&mut self) -> u64 {

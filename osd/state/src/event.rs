@@ -74,13 +74,8 @@ pub enum Event {
         /// Which life was looked for; the map may know another one by now.
         nonce: BootNonce,
     },
-    /// A commit is durable. Commits become durable in the order asked for.
-    Committed {
-        /// Whose.
-        owner: Owner,
-        /// Which.
-        ticket: Ticket,
-    },
+    /// These commits are durable, oldest first. Commits become durable in the order asked for.
+    Committed(Vec<(Owner, Ticket)>),
     /// The store's answers.
     ReadDone {
         /// Whose.

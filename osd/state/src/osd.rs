@@ -193,7 +193,11 @@ impl Osd {
                 self.broadcast(now, || PgEvent::PeerReset(osd), actions);
             }
             Event::PeerRefused { osd, nonce } => self.report_refused(osd, nonce, actions),
-            Event::Committed { owner, ticket } => self.committed(now, owner, ticket, actions),
+            Event::Committed(commits) => {
+                for (index, &commit) in commits.iter().enumerate() {
+                    self.committed(now, commit, &commits[index + 1..], actions);
+                }
+            }
             Event::ReadDone { owner: Owner::Pg(pg), ticket, results } => {
                 self.device_work.end_read(now, pg, ticket);
                 let earlier = actions.len();
@@ -231,7 +235,7 @@ impl Osd {
 
     fn settle(&mut self, now: Time, actions: &mut Vec<Action>) {
         self.settle_groups(now, actions);
-        while self.settle_copies(now, actions) {
+        while !self.copies.is_idle() && self.settle_copies(now, actions) {
             self.settle_groups(now, actions);
         }
     }
@@ -359,13 +363,21 @@ impl Osd {
         self.broadcast(now, || PgEvent::SessionClosed(session), actions);
     }
 
-    fn committed(&mut self, now: Time, owner: Owner, ticket: Ticket, actions: &mut Vec<Action>) {
+    /// `following` are the later commits of the same event.
+    fn committed(
+        &mut self,
+        now: Time,
+        commit: (Owner, Ticket),
+        following: &[(Owner, Ticket)],
+        actions: &mut Vec<Action>,
+    ) {
+        let (owner, ticket) = commit;
         if let Some((CommitFor::Client, took)) = self.device_work.end_commit(now) {
             self.device_time.note_client(now, took);
         }
         let Owner::Pg(pg) = owner else { return };
         self.pacing.note_commit(now, pg, ticket);
-        let Some(then) = self.pgs.take_deferred(pg, ticket) else { return };
+        let Some(then) = self.pgs.take_deferred(pg, ticket, |next| following.contains(&(owner, next))) else { return };
         self.requests.note_made(pg);
         self.deliver(now, pg, PgEvent::Committed(ticket), actions);
         for after in then {

@@ -7,11 +7,12 @@
 //! 1. A PG is kept under its own id, and `ids` has exactly those ids.
 //! 2. The timers are exactly the deadlines of the entries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use osd_pg::{AfterCommit, Background, Pg, Ticket};
+use osd_pg::{AfterCommit, Background, Pg, Ticket, TicketMap};
 use rustc_hash::FxHashMap;
 use types::{Epoch, PgId, ShardId, ShardedPgId, Time};
+use wire::PgBody;
 
 /// The PGs of one OSD.
 #[derive(Debug, Default)]
@@ -30,7 +31,7 @@ pub(crate) struct PgTable {
 struct Entry {
     pg: Pg,
     deadline: Option<Time>,
-    after_commit: BTreeMap<Ticket, Vec<AfterCommit>>,
+    after_commit: TicketMap<Vec<AfterCommit>>,
 }
 
 impl PgTable {
@@ -89,7 +90,8 @@ impl PgTable {
 
     pub fn insert(&mut self, pg: Pg) {
         self.ids.insert(pg.sharded_id());
-        self.entries.insert(pg.sharded_id(), Box::new(Entry { pg, deadline: None, after_commit: BTreeMap::new() }));
+        self.entries
+            .insert(pg.sharded_id(), Box::new(Entry { pg, deadline: None, after_commit: TicketMap::default() }));
     }
 
     /// Returns the PG, and whether it was the last primary here that was peering.
@@ -112,8 +114,19 @@ impl PgTable {
     }
 
     /// The messages that waited for a commit; `None` if the PG is gone.
-    pub fn take_deferred(&mut self, id: ShardedPgId, ticket: Ticket) -> Option<Vec<AfterCommit>> {
-        Some(self.entries.get_mut(&id)?.after_commit.remove(&ticket).unwrap_or_default())
+    ///
+    /// `is_durable` says which later commits are durable too. An acknowledgement covers all earlier writes, so it is
+    /// left out if the PG's next one is about to follow.
+    pub fn take_deferred(
+        &mut self,
+        id: ShardedPgId,
+        ticket: Ticket,
+        is_durable: impl FnOnce(Ticket) -> bool,
+    ) -> Option<Vec<AfterCommit>> {
+        let deferred = &mut self.entries.get_mut(&id)?.after_commit;
+        let messages = deferred.remove(ticket).unwrap_or_default();
+        let is_covered = deferred.first().is_some_and(|(next, later)| covers(later, &messages) && is_durable(next));
+        Some(if is_covered { Vec::new() } else { messages })
     }
 
     /// The earliest timer.
@@ -155,5 +168,63 @@ impl PgTable {
             assert_eq!(*id, entry.pg.sharded_id(), "a PG is kept under its own id");
             assert!(entry.deadline.is_none_or(|at| self.timers.contains(&(at, *id))), "a deadline has a timer");
         }
+    }
+}
+
+/// Whether both are acknowledgements of writes to the same primary in the same interval, and `later` includes `earlier`.
+fn covers(later: &[AfterCommit], earlier: &[AfterCommit]) -> bool {
+    let acknowledgement = |messages: &[AfterCommit]| match messages {
+        [AfterCommit::Send { to, message }] if let PgBody::Replicated { version } = message.body => {
+            Some(((*to, message.to_shard, message.interval), version))
+        }
+        _ => None,
+    };
+    let both = acknowledgement(later).zip(acknowledgement(earlier));
+    both.is_some_and(|((later_to, later), (earlier_to, earlier))| later_to == earlier_to && later >= earlier)
+}
+
+#[cfg(test)]
+mod tests {
+    use osd_pg::PgConfig;
+    use types::{LogVersion, OsdId};
+    use wire::PgMessage;
+
+    use super::*;
+
+    /// The numbers of the messages that leave when the first `durable` commits end in one event.
+    fn sent(deferred: &[(OsdId, Epoch, PgBody)], durable: u64) -> Vec<u64> {
+        let map = crate::copies::tests::map();
+        let pg = PgId { pool: *map.pools.keys().next().unwrap(), seed: 0 };
+        let id = ShardedPgId::from(pg);
+        let mut table = PgTable::default();
+        table.insert(Pg::create(PgConfig::new(OsdId(0)), id, map, Epoch::ZERO, Time::ZERO, &mut Vec::new()));
+        for (number, (to, interval, body)) in (0..).zip(deferred.iter().cloned()) {
+            let (from_shard, to_shard) = (ShardId::WHOLE, ShardId::WHOLE);
+            let message = Box::new(PgMessage { pg, epoch: interval, interval, body, from_shard, to_shard });
+            table.defer(id, Ticket(number), vec![AfterCommit::Send { to, message }]);
+        }
+        let is_durable = |next: Ticket| next.0 < durable;
+        (0..durable)
+            .filter(|number| !table.take_deferred(id, Ticket(*number), is_durable).unwrap().is_empty())
+            .collect()
+    }
+
+    fn acknowledgement(to: u32, interval: u32, number: u64) -> (OsdId, Epoch, PgBody) {
+        (OsdId(to), Epoch(interval), PgBody::Replicated { version: LogVersion::new(Epoch(1), number) })
+    }
+
+    #[test]
+    fn writes_that_become_durable_together_get_the_acknowledgement_of_the_last_durable_one() {
+        let writes = [1, 2, 3].map(|number| acknowledgement(1, 5, number));
+        assert_eq!([1, 2, 3].map(|durable| sent(&writes, durable)), [[0], [1], [2]]);
+    }
+
+    #[test]
+    fn an_acknowledgement_covers_none_for_another_primary_or_interval_and_no_other_message() {
+        let other = (OsdId(1), Epoch(5), PgBody::ReservationGrant);
+        for next in [acknowledgement(2, 5, 3), acknowledgement(1, 6, 3), acknowledgement(1, 5, 1), other.clone()] {
+            assert_eq!(sent(&[acknowledgement(1, 5, 2), next], 2), [0, 1]);
+        }
+        assert_eq!(sent(&[other, acknowledgement(1, 5, 2)], 2), [0, 1]);
     }
 }

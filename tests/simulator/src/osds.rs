@@ -526,11 +526,9 @@ impl Osds {
         if is_partial {
             node.schedule_flush(stage);
         }
-        for number in numbers {
-            if let Some(Some((owner, ticket))) = self.nodes.get_mut(&osd).and_then(|node| node.commits.remove(&number))
-            {
-                self.tell(stage, osd, life, Event::Committed { owner, ticket });
-            }
+        let commits: Vec<_> = numbers.into_iter().filter_map(|number| node.commits.remove(&number)?).collect();
+        if !commits.is_empty() {
+            self.tell(stage, osd, life, Event::Committed(commits));
         }
     }
 
