@@ -188,7 +188,7 @@ impl Worker {
 
     /// The machine gets all commits in one event, so that it can acknowledge them together.
     fn hear_completions(&mut self, now: Time, ended: &mut VecDeque<Completion>) -> Result<()> {
-        let mut commits = Vec::new();
+        let mut commits = Vec::with_capacity(ended.len());
         for completion in ended.drain(..) {
             match completion {
                 Completion::Read { owner, ticket, results } => {

@@ -107,9 +107,19 @@ impl Encoder {
         self.body.push(byte);
     }
 
-    /// Writes `first`, and a varint behind it. The body grows once, and not for each byte.
+    /// Writes `first`, and a varint behind it. Most epochs and lengths that need more than one byte need two.
     #[inline(never)]
     fn byte_and_varint(&mut self, first: u8, value: u64) {
+        if let 0x80..0x4000 = value {
+            self.body.extend_from_slice(&[first, value.to_le_bytes()[0] | 0x80, (value >> 7).to_le_bytes()[0]]);
+        } else {
+            self.byte_and_any_varint(first, value);
+        }
+    }
+
+    /// The body grows once, and not for each byte.
+    #[inline(never)]
+    fn byte_and_any_varint(&mut self, first: u8, value: u64) {
         let begin = self.body.len();
         self.body.extend_from_slice(&[0; 1 + VARINT_BYTES_MAX]);
         let [byte, room @ ..] = self.body.last_chunk_mut::<{ 1 + VARINT_BYTES_MAX }>().expect("it was just added");

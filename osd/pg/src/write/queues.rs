@@ -43,9 +43,13 @@ impl ObjectQueues {
             && let Some(mut queue) = self.queues.remove(object)
             && self.spare.len() < SPARE_QUEUES_MAX
         {
-            let mut waiting = std::mem::take(&mut queue.waiting);
+            // An idle queue has no operations. The pattern names every field, so that a new one cannot be forgotten.
+            let ObjectQueue { state, asked, candidates, copy, waiting, ahead, loading: _, reads: _, in_flight: _ } =
+                &mut *queue;
+            (*state, *candidates, *copy) = Default::default();
+            asked.clear();
             waiting.shrink_to(SPARE_OPERATIONS_MAX);
-            *queue = ObjectQueue { waiting, ..ObjectQueue::default() };
+            ahead.shrink_to(SPARE_OPERATIONS_MAX);
             self.spare.push(queue);
         }
     }
