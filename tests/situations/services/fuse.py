@@ -29,8 +29,8 @@ class FuseClient(FileClient):
         os.fsync(file)
 
     def read_file(self, file: int, offset: int, length: int) -> bytes:
-        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_DONTNEED)
-        os.posix_fadvise(file, 0, 0, os.POSIX_FADV_RANDOM)
+        # The mount keeps what it has written, so only a direct read shows what the OSDs have.
+        fcntl.fcntl(file, fcntl.F_SETFL, fcntl.fcntl(file, fcntl.F_GETFL) | os.O_DIRECT)
         return os.pread(file, length, offset)
 
     def rename(self, old: str, new: str) -> None:
