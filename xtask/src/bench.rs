@@ -34,12 +34,10 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
         return steps::cargo(root, &["run", "--locked", "--quiet", "--bin", "ika-bench", "--", "--help"]);
     }
     let target = steps::target_folder()?;
-    let build_bench = |profile, directory| {
-        steps::cargo(root, &["build", "--locked", "--profile", profile, SHARED_FEATURES, "--package=ika-bench"])
-            .map(|()| target.join(directory))
-    };
+    let build_bench = ["build", "--locked", SHARED_FEATURES, "--package=ika-bench"];
     // This also refuses a wrong command line before the long builds.
-    let plain = build_bench("dev", "debug")?;
+    steps::cargo(root, &build_bench)?;
+    let plain = target.join("debug");
     let asked =
         Command::new(plain.join("ika-bench")).arg("--needs").args(&arguments).stderr(std::io::stderr()).output();
     let asked = asked.context("start ika-bench")?;
@@ -60,7 +58,12 @@ pub(crate) fn run(root: &Path, arguments: &[String]) -> Result<()> {
         }
         Build::Package => {
             let unpacked = unpack_package(root, &target.join("unpacked"))?;
-            let bench = if needs.contains(&"optimized") { build_bench("release", "release")? } else { plain };
+            let bench = if needs.contains(&"optimized") {
+                steps::cargo_for_release(root, &[&build_bench[..], &["--release"]].concat())?;
+                target.join("release")
+            } else {
+                plain
+            };
             (bench, unpacked.join("bin/ika"), Some(unpacked.join("lib/ika/lib")))
         }
         Build::Plain => {

@@ -44,7 +44,8 @@ struct Toolchain {
 
 /// Builds the `ika` that `./dev package` builds by default, and returns its path.
 pub(crate) fn build_without_pgo(root: &Path) -> Result<PathBuf> {
-    steps::cargo(root, &["build", "--locked", "--release", "--bins", steps::SHARED_FEATURES, "--package=ika"])?;
+    let build = ["build", "--locked", "--release", "--bins", steps::SHARED_FEATURES, "--package=ika"];
+    steps::cargo_for_release(root, &build)?;
     Ok(steps::target_folder()?.join("release/ika"))
 }
 
@@ -141,7 +142,7 @@ fn compile(root: &Path, toolchain: &Toolchain, flags: &[&str]) -> Result<()> {
     let flags = format!("target.'cfg(all())'.rustflags={flags:?}");
     let programs = ["--bin", "ika", "--bin", "ika-bench"];
     let build = ["--config", &flags, "build", "--release", "--locked", "--target", &toolchain.host];
-    steps::cargo(root, &[&build[..], &programs].concat())
+    steps::cargo_for_release(root, &[&build[..], &programs].concat())
 }
 
 /// Lets the programs of this folder do the [`WORK`].

@@ -26,6 +26,13 @@ pub(crate) fn cargo_with(root: &Path, arguments: &[&str], variables: &[(&str, &s
     run(&shown, cargo_command().args(arguments).envs(variables.iter().copied()).current_dir(root))
 }
 
+/// Runs cargo with the C toolchain and the RocksDB of optimized builds. The arguments must select the release profile.
+pub(crate) fn cargo_for_release(root: &Path, arguments: &[&str]) -> Result<()> {
+    let mut command = builder_command(root.join("xtask/release-toolchain"));
+    command.arg("run").arg(cargo_command().get_program()).args(arguments).current_dir(root);
+    run(&format!("cargo {}", arguments.join(" ")), &mut command)
+}
+
 /// Runs a command that must succeed, as the step `shown`.
 pub(crate) fn run(shown: &str, command: &mut Command) -> Result<()> {
     let status = timed(shown, || command.status()).with_context(|| format!("start {shown}"))?;
