@@ -39,7 +39,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     container:
-      # The artifacts need the glibc of Debian 12 or a later one.
+      # The container image is based on this release of Debian.
       image: rust:1-bookworm
       # deploy/test-artifacts creates namespaces and mounts file systems.
       options: --privileged --init
@@ -54,8 +54,8 @@ jobs:
       - uses: ./.github/actions/prepare
       - run: ./dev package
       - run: ./dev image --output "target/packages/ika-image-$ARCHITECTURE.tar"
-      - run: apt-get install --yes --no-install-recommends mmdebstrap iproute2 jq
-      - run: ../../deploy/test-artifacts ika_*.deb ika-libs_*.deb ika-*.rpm ika-*.tar.gz ika-image-*.tar
+      - run: apt-get install --yes --no-install-recommends mmdebstrap iproute2 jq python3-pip
+      - run: ../../deploy/test-artifacts ika_*.deb ika-libs_*.deb ika-*.rpm ika-*.tar.gz ika-*.whl ika-image-*.tar
         working-directory: target/packages
       - uses: actions/upload-artifact@v7
         with:
