@@ -15,10 +15,10 @@ use tokio::{runtime, task::LocalSet};
 /// Those on one object show work that grows with the operations before it in the object's queue. They run
 /// only in a long run.
 const RECORDED: [(Load, u64); 4] = [
-    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 168_900),
-    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 48_600),
-    (Load { work: Work::Write, objects: 1, in_flight: 512 }, 162_500),
-    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 51_900),
+    (Load { work: Work::Write, objects: 64, in_flight: 32 }, 135_900),
+    (Load { work: Work::Read, objects: 64, in_flight: 32 }, 44_300),
+    (Load { work: Work::Write, objects: 1, in_flight: 512 }, 128_000),
+    (Load { work: Work::Read, objects: 1, in_flight: 512 }, 48_400),
 ];
 
 static BLOCK: [u8; 4096] = [0x5a; 4096];
