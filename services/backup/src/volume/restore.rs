@@ -119,6 +119,7 @@ struct Directory {
     path: String,
 }
 
+#[expect(clippy::large_enum_variant, reason = "nearly all steps are of the large variant")]
 enum Step {
     Fill(Directory),
     /// After everything below the directories, which would change their times and inherit their default ACLs. The
