@@ -157,11 +157,14 @@ impl CephCluster {
     pub fn start(&mut self) -> Result<Duration> {
         let begun = boot_clock_now();
         self.daemons = vec![self.launch("ceph-mon", "mon.a", &[])?, self.launch("ceph-mgr", "mgr.a", &[])?];
-        for id in 0..self.devices.count {
-            self.daemons.push(self.launch("ceph-osd", &format!("osd.{id}"), &[])?);
-        }
+        (0..self.devices.count).try_for_each(|id| self.start_osd(id))?;
         self.wait_healthy(1)?;
         Ok(boot_clock_now().since(begun))
+    }
+
+    pub fn start_osd(&mut self, id: u32) -> Result<()> {
+        self.daemons.push(self.launch("ceph-osd", &format!("osd.{id}"), &[])?);
+        Ok(())
     }
 
     pub fn directory(&self) -> &Path {

@@ -96,8 +96,9 @@ static COMMANDS: [Command; 27] = [
         .with("[SCALE]").with_tools(),
     command("crowd", "rounds compare", Run::Suites(&[crowd::SUITE]),
         "Measure uploads of new keys by 16 to 1,000 clients of one server, and a light user beside them").three_rounds(5),
-    command("tree", "compare files", Run::Suites(&[tree::SUITE]),
-        "Copy 100,000 files of /usr to one server and back with s5cmd and rclone, and compare and delete them"),
+    command("tree", "rounds compare files", Run::Suites(&[tree::SUITE]),
+        "Copy 100,000 files of /usr to one server and back with s5cmd and rclone, and compare and delete them")
+        .three_rounds(5),
     command("idle", "seconds compare", Run::Alone(idle::run),
         "Count the wake-ups, the CPU time and the writes of `ika server` without requests, beside MinIO").three_rounds(30),
     command("network", TIMED, Run::Suites(&[table::NETWORK]),

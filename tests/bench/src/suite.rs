@@ -30,15 +30,10 @@ pub(crate) struct Suite {
 pub(crate) struct Group {
     workloads: Vec<Workload>,
     applies_to: fn(&System) -> bool,
-    repeat: Repeat,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Repeat {
-    Rounds,
-    Once,
-    /// Once, whatever `--only` selects from the suite.
-    Always,
+    /// Otherwise it runs in every round.
+    is_once: bool,
+    /// Later groups depend on it, so it runs whatever `--only` selects from the suite.
+    is_always: bool,
 }
 
 /// What a job may depend on, besides its system.
@@ -68,7 +63,7 @@ pub(crate) fn step(work: impl Fn(&System) -> Result<()> + 'static) -> Workload {
 }
 
 pub(crate) fn group(workloads: impl IntoIterator<Item = Workload>) -> Group {
-    Group { workloads: workloads.into_iter().collect(), applies_to: |_| true, repeat: Repeat::Rounds }
+    Group { workloads: workloads.into_iter().collect(), applies_to: |_| true, is_once: false, is_always: false }
 }
 
 impl Workload {
@@ -98,11 +93,11 @@ impl Group {
     }
 
     pub fn once(self) -> Self {
-        Self { repeat: Repeat::Once, ..self }
+        Self { is_once: true, ..self }
     }
 
     pub fn always(self) -> Self {
-        Self { repeat: Repeat::Always, ..self }
+        Self { is_always: true, ..self }
     }
 
     pub fn names(&self) -> impl Iterator<Item = &str> {
@@ -114,12 +109,12 @@ impl Group {
     fn run(&self, usable: &mut Vec<&System>, options: &Options, report: &mut Report) -> Vec<String> {
         let mut systems: Vec<&System> = usable.iter().copied().filter(|system| (self.applies_to)(system)).collect();
         let mut failures = Vec::new();
-        for number in 0..if self.repeat == Repeat::Rounds { options.rounds() } else { 1 } {
+        for number in 0..if self.is_once { 1 } else { options.rounds() } {
             systems.retain(|system| {
                 let Err(error) = self.run_round(system, &Round { number, options }, report) else { return true };
                 eprintln!("bench: failed: {error:#}");
                 failures.push(error.to_string());
-                usable.retain(|other| self.repeat != Repeat::Always || !ptr::eq(*other, *system));
+                usable.retain(|other| !self.is_always || !ptr::eq(*other, *system));
                 false
             });
             // Deferred work of one system can slow the next, so the order alternates.
@@ -131,7 +126,7 @@ impl Group {
     fn run_round(&self, system: &System, round: &Round<'_>, report: &mut Report) -> Result<()> {
         for Workload { name, targets, job, .. } in &self.workloads {
             let what = if name.is_empty() { "prepare the workloads" } else { name };
-            if self.repeat == Repeat::Always {
+            if self.is_always {
                 eprintln!("bench: starting: {what}: {}", system.name);
             }
             let figures = job(system, round).with_context(|| format!("{what} on {}", system.name))?;
@@ -149,7 +144,7 @@ pub(crate) fn select(suite: &Suite, options: &Options) -> Vec<Group> {
     let is_named = |group: &Group| group.workloads.iter().any(|workload| workload.matches(&options.only));
     let mut groups = (suite.groups)(options);
     let is_selected = groups.iter().any(is_named);
-    groups.retain(|group| is_named(group) || is_selected && group.repeat == Repeat::Always);
+    groups.retain(|group| is_named(group) || is_selected && group.is_always);
     for group in &mut groups {
         group.workloads.retain(|workload| workload.is_needed || workload.matches(&options.only));
     }
@@ -211,7 +206,7 @@ pub(crate) fn print(options: &Options, text: &str) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{options::parse, system::Kind, workloads};
+    use crate::{options::parse, system::Kind, tree, workloads};
 
     #[test]
     fn a_failing_system_does_not_cost_the_rounds_of_another() {
@@ -225,10 +220,20 @@ mod tests {
         let (options, mut report) = (parse("s3 --rounds 3").unwrap(), Report::default());
         let mut usable: Vec<&System> = systems.iter().collect();
         assert_eq!(put().run(&mut usable, &options, &mut report), ["PUT on broken"]);
-        assert_eq!(put().always().run(&mut usable, &options, &mut report), ["PUT on broken"]);
+        assert_eq!(put().once().always().run(&mut usable, &options, &mut report), ["PUT on broken"]);
         assert!(put().run(&mut usable, &options, &mut report).is_empty());
         let rounds: Vec<_> = report.rows[0].systems.iter().map(|(name, all)| (name.as_str(), all.len())).collect();
         assert_eq!(rounds, [("sound", 3 + 1 + 3)]);
+    }
+
+    #[test]
+    fn every_published_row_runs_in_every_round() {
+        let options = parse("all").unwrap();
+        let services = [workloads::CLUSTER, workloads::SERVER, workloads::ERASURE_HOST, tree::SUITE];
+        for group in services.iter().chain(&workloads::DISKS).flat_map(|suite| (suite.groups)(&options)) {
+            let names: Vec<&str> = group.names().collect();
+            assert!(!group.is_once || names.is_empty(), "{names:?}");
+        }
     }
 
     #[test]

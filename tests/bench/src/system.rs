@@ -143,13 +143,17 @@ impl System {
         Ok(())
     }
 
-    /// Waits until all PGs are clean, or with `false` until some are not.
+    /// Waits until all PGs are clean, or with `false` until some are not. A remapped PG still has to move, so it does
+    /// not count as clean.
     pub fn wait_for_pgs(&self, are_clean: bool) -> Result<()> {
         wait_until(if are_clean { "all PGs are clean" } else { "PGs are degraded" }, || {
             let status: Value = serde_json::from_str(&self.run("ceph status --format json")?)?;
             let states = status["pgmap"]["pgs_by_state"].as_array().context("the status has no PG states")?;
-            let is_clean =
-                |state: &Value| state["state_name"].as_str().is_some_and(|name| name.starts_with("active+clean"));
+            let is_clean = |state: &Value| {
+                state["state_name"]
+                    .as_str()
+                    .is_some_and(|name| name.starts_with("active+clean") && !name.contains("remapped"))
+            };
             ensure!(states.iter().all(is_clean) == are_clean, "the PGs are {states:?}");
             Ok(())
         })
@@ -168,6 +172,19 @@ impl System {
         let begun = boot_clock_now();
         self.run(&format!("ceph osd out {osd}"))?;
         self.wait_for_pgs(true).map(|()| boot_clock_now().since(begun))
+    }
+
+    /// Undoes [`Self::rebuild`], and waits until the OSDs are idle again.
+    pub fn bring_back(&self, osd: u32) -> Result<()> {
+        // While the OSD is in but down, its PGs stay remapped, so the second wait cannot end on old statistics.
+        self.run(&format!("ceph osd in {osd}"))?;
+        self.wait_for_pgs(false)?;
+        match &self.kind {
+            Kind::Ceph(cluster) => cluster.borrow_mut().start_osd(osd)?,
+            _ => self.cluster()?.resume()?,
+        }
+        self.wait_for_pgs(true)?;
+        self.settle()
     }
 
     /// The S3 service with its bucket. Ceph's gateway starts on first use, so that it disturbs no earlier workload.

@@ -137,7 +137,7 @@ fn groups(options: &Options) -> Vec<Group> {
             })
         };
         let first = timed("upload", upload).target(MINIO, 3.0).needed();
-        group([first, timed("list", list), timed("download", download), timed("delete", delete)]).once()
+        group([first, timed("list", list), timed("download", download), timed("delete", delete).needed()])
     };
     TOOLS.map(rows).into()
 }

@@ -149,7 +149,7 @@ fn image_on(options: &Options, prefix: &str) -> Vec<Group> {
 fn prepare_image(options: &Options, size: &'static str) -> Group {
     let restart = options.compare.then(|| step(|system| setups::restart(system).map(drop)));
     let create = step(move |system| create_pools(system).and_then(|()| create_image(system, "replicated", size)));
-    group(restart.into_iter().chain([create])).always()
+    group(restart.into_iter().chain([create])).once().always()
 }
 
 /// Writes at depth 1 with a flush after every 64th: without a client cache, and with Ceph's default one.
@@ -181,7 +181,7 @@ fn sustained_writes(prefix: &str, engine: &'static str, turn_mib: u32) -> Group 
             "{engine} {SMALL_WRITES} --norandommap --io_size={mib}m --runtime={seconds} --iopsavgtime=5000"
         ))
     };
-    group([row(format!("{prefix}: sustained 4 KiB write, depth 32"), job)]).once()
+    group([row(format!("{prefix}: sustained 4 KiB write, depth 32"), job)])
 }
 
 fn sustained_puts(prefix: &str, turn_mib: u32) -> Group {
@@ -190,7 +190,7 @@ fn sustained_puts(prefix: &str, turn_mib: u32) -> Group {
         let (service, objects) = (system.s3()?, Objects { prefix: "sustained/".to_owned(), ..keys_of(16) });
         system.with_costs(true, 0, || objects.send(service, &Method::PUT, limit, |key| key))
     };
-    group([row(format!("{prefix}: sustained 4 KiB PUT"), job)]).once()
+    group([row(format!("{prefix}: sustained 4 KiB PUT"), job), collect_garbage()])
 }
 
 /// 256 MiB on one connection.
@@ -247,13 +247,23 @@ fn block() -> [Workload; 6] {
     ]
 }
 
+/// Each round loses another OSD, so that it cannot reuse the shards that the previous round has rebuilt. The last round
+/// loses the OSD with the highest ID, which stays out.
+fn rebuild(system: &System, round: &Round<'_>) -> Result<Figures> {
+    let lost_in = |number: u32| SEVEN_OSDS.count - 1 - (round.options.rounds() - 1 - number) % SEVEN_OSDS.count;
+    if let Some(previous) = round.number.checked_sub(1) {
+        system.bring_back(lost_in(previous))?;
+    }
+    let mib = f64::from(ERASURE_IMAGE_MIB) * 1.5 / f64::from(SEVEN_OSDS.count);
+    Ok(Figures::counted(mib, mib / system.rebuild(lost_in(round.number))?.as_secs_f64()))
+}
+
 fn cluster(_: &Options) -> Vec<Group> {
-    let rebuild = row("EC: rebuild one OSD, MiB/s", |system, _| {
-        let mib = f64::from(ERASURE_IMAGE_MIB) * 1.5 / f64::from(SEVEN_OSDS.count);
-        Ok(Figures::counted(mib, mib / system.rebuild(SEVEN_OSDS.count - 1)?.as_secs_f64()))
-    });
-    let first = [step(create_erasure_image), rebuild.target(CEPH, 3.0).needed(), step(start_services)];
-    let mut groups = Vec::from(first.map(|workload| group([workload]).always()));
+    let mut groups = vec![
+        group([step(create_erasure_image)]).once().always(),
+        group([row("EC: rebuild one OSD, MiB/s", rebuild).target(CEPH, 3.0).needed()]).always(),
+        group([step(start_services)]).once().always(),
+    ];
     // A small write puts data on three of the six OSDs.
     let turn_mib = 2 * SEVEN_OSDS.journal_mib();
     let remove = |image: &'static str| step(move |system| system.run(&format!("rbd rm rbd/{image}")).map(drop));
@@ -270,7 +280,7 @@ fn cluster(_: &Options) -> Vec<Group> {
         sustained_writes("Block", REPLICATED, turn_mib),
         sustained_writes("EC", ERASURE, turn_mib),
         // The remaining rows need the space.
-        group(["erasure", "replicated"].map(remove)).always(),
+        group(["erasure", "replicated"].map(remove)).once().always(),
     ]);
     groups.extend(small_files("File", "wsync"));
     groups.extend(small_files("File, nowsync", "nowsync"));
@@ -584,7 +594,7 @@ fn create_layers(system: &System) -> Result<()> {
 fn ladder(options: &Options) -> Vec<Group> {
     let start = row("start", |system, _| Ok(Figures::default().with(Figure::MEAN, setups::restart(system)?)));
     let mut groups =
-        vec![group(options.compare.then_some(start.needed()).into_iter().chain([step(create_layers)])).always()];
+        vec![group(options.compare.then_some(start.needed()).into_iter().chain([step(create_layers)])).once().always()];
     let is_own = |system: &System| !system.is_ceph();
     // The gateway comes last, so that its background work is in no other figure.
     for layer in LAYERS.into_iter().filter(|layer| options.has_layer(layer)) {
