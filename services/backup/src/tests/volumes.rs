@@ -59,6 +59,13 @@ async fn hard_links_are_read_once_and_damage_costs_one_file_until_the_next_backu
     flip_a_bit(trees, 20);
     site.back_up("volume:home").await;
     site.restore(&first, "volume:home/whole", false).await?;
+    for (target, kind, advice) in [
+        ("volume:home/part", ErrorKind::Exists, "--force --skip-unchanged"),
+        ("volume:other", ErrorKind::NotFound, "`ika fs volume create other`"),
+    ] {
+        let error = site.restore(&first, target, false).await.unwrap_err();
+        assert!(error.kind == kind && error.message.contains(advice), "{error}");
+    }
     for (skips_unchanged, fetched) in [(true, 1), (true, 0), (false, 3)] {
         let (target, meter) = (Some("volume:home/part".parse()?), Meter::new(None));
         let options = RestoreOptions { target, force: true, skips_unchanged, ..RestoreOptions::default() };

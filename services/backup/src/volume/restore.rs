@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     listing::nodes_along,
-    restore::{HOLE_BYTES, Restorer, already_exists, subtree},
+    restore::{HOLE_BYTES, Restorer, subtree},
     saver::{READ_BYTES, length},
 };
 
@@ -51,13 +51,22 @@ pub(crate) async fn restore(
             cluster.command_line(&["fs", "subvolume", "create", "--", file_system, name], "").await?;
             (Volume::find(cluster, file_system, subvolume).await?, subvolume)
         }
+        (Err(error), None) if error.kind == ErrorKind::NotFound => {
+            return Err(Error::not_found(format!(
+                "file system `{file_system}` does not exist; create it with `ika fs volume create {file_system}`, or \
+                 restore into a new subvolume with --to volume:FILE_SYSTEM/NAME"
+            )));
+        }
         (found, _) => (found?, None),
     };
     let mount = volume.mount(cluster, false).await?;
     let work = async {
         let is_empty = volume.shows_nothing(&mount).await?;
         if !is_empty && !restorer.options.force && part.is_empty() {
-            return Err(already_exists());
+            return Err(Error::exists(
+                "the target already exists; choose another name with --to, or add --force. To continue an interrupted \
+                 restore, add --force --skip-unchanged",
+            ));
         }
         if !is_empty {
             restorer.check_may_overwrite()?;
