@@ -670,6 +670,18 @@ class TwoMounts(Case):
         done = threading.Event()
         together((rewrite,), *[(read, self.open(side / "file")) for side in (self.a, self.b)])
 
+    def test_a_read_is_whole_after_a_failed_readahead_and_an_allocation(self) -> None:
+        one, two = self.open(self.a / "file"), self.open(self.b / "file")
+        page = mmap.PAGESIZE
+        os.ftruncate(one, MIB)
+        os.ftruncate(two, 0)
+        os.pwrite(one, b"x" * (8 * page + 100), 0)
+        # The write overtakes the readahead of this page fault, which reaches the end and therefore fails.
+        os.fstat(one)
+        self.assertEqual(read_mapped(one, 0, 1), b"x")
+        fallocate(one, 0, 0, 1)
+        self.assertEqual(os.pread(one, 200, 8 * page - 100), b"x" * 200)
+
     def test_parallel_readers_of_several_pages_see_no_zeros_after_a_truncation(self) -> None:
         def rewrite() -> None:
             try:

@@ -318,6 +318,7 @@ impl FileSystem {
         self.clear_set_id(&file).await?;
         if !keeps_size {
             file.volume.call(0, &file.caller, Operation::Extend { ino, size: end }).await?;
+            file.volume.drop_failed_tail(ino).await;
         }
         if is_zeroing { file.volume.punch(ino, handle, offset..end).await } else { Ok(()) }
     }

@@ -461,6 +461,17 @@ impl Volume {
         self.changed.notify_waiters();
     }
 
+    /// Drops the empty pages that a failed readahead has left at the end of a file, before an allocation returns.
+    ///
+    /// The allocation overtakes the next read of the end, so that read may fail too. The kernel repeats it only if it
+    /// finds no page. After a write, the new modification time makes the kernel drop the pages by itself.
+    pub async fn drop_failed_tail(&self, ino: Ino) {
+        let failed = self.lock().mirrors.get_mut(ino).and_then(Mirror::take_failed_tail);
+        if let Some(size) = failed {
+            self.drop_pages(ino, size - size % self.page_bytes()..FILE_BYTES_MAX).await;
+        }
+    }
+
     /// Drops the pages that a direct write has outdated, before that write returns.
     pub(super) async fn drop_bypassed(self: Arc<Self>, ino: Ino, written: Range<u64>) {
         let page = self.page_bytes();

@@ -358,6 +358,7 @@ impl Volume {
                         // The kernel would ignore the short reply, and show zeros up to its own size. It repeats a
                         // readahead that fails.
                         if on_arrival.is_none_or(|(events, sent)| events != mirror.sizes.size_events() || sent > size) {
+                            mirror.note_failed_tail(size);
                             return Err(Errno::EINTR);
                         }
                         lowering.accept(mirror, range.start);

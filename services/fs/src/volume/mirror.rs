@@ -91,6 +91,8 @@ pub(super) struct Mirror {
     has_long_tail: bool,
     /// The lowest offset at which a short reply has left zeros in the pages, until the file grows.
     zeros_from: Option<u64>,
+    /// The lowest size of the file at which a read of its end has failed, until the pages from there on are dropped.
+    failed_tail: Option<u64>,
     /// The pages have outlived their lease.
     is_stale: bool,
     /// Counts the finished invalidations.
@@ -305,6 +307,15 @@ impl Mirror {
             self.zeros_from = Some(self.zeros_from.unwrap_or(u64::MAX).min(size.max(range.start)));
             self.has_long_tail |= range.start > size;
         }
+    }
+
+    /// Records that a read has failed that reaches the end of a file with this size.
+    pub fn note_failed_tail(&mut self, size: u64) {
+        self.failed_tail = Some(self.failed_tail.unwrap_or(u64::MAX).min(size));
+    }
+
+    pub fn take_failed_tail(&mut self) -> Option<u64> {
+        self.failed_tail.take()
     }
 
     /// Whether a read from `offset` must fail instead of waiting for the next lease. Its thread may hold an earlier
