@@ -160,7 +160,8 @@ fn answer_safety(left: &Remainder, what: &str) -> Result<CommandAnswer> {
     )))
 }
 
-/// A monitor with a folder that has no number yet asks for one. The answer is the same however often it asks.
+/// Gives a rank to a monitor with a new data directory. A repeated request returns the same rank, and updates the
+/// address.
 pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> Result<CommandAnswer> {
     let (name, address) = (arguments.text("name"), parse_address(arguments.text("addr"))?);
     let folder = MonUuid(arguments.text("uuid").parse::<Uuid>()?);
@@ -176,8 +177,9 @@ pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
         )));
     };
     let mut roster = planned_roster(view, draft)?;
+    let has_joined = roster.folder(id) == Some(folder);
     let id = match roster.folder(id) {
-        Some(own) if own == folder => id,
+        _ if has_joined => id,
         Some(_) if view.memory.quorum.members.contains(&id) => {
             return Err(Error::exists(format!(
                 "mon.{name} is already running at {} with another data directory",
@@ -199,6 +201,10 @@ pub(super) fn join(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) ->
     roster.arrive(id, folder);
     set_roster(draft, &roster);
     let mut answer = answer_json(&Joined::new(id.0, roster.group.to_string()));
-    answer.status = format!("mon.{name} joins with rank {id}");
+    answer.status = if has_joined {
+        format!("mon.{name} keeps its rank {id}, and listens on {address}")
+    } else {
+        format!("mon.{name} joins with rank {id}")
+    };
     Ok(answer)
 }
