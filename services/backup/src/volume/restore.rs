@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     listing::nodes_along,
-    restore::{HOLE_BYTES, Restorer, subtree},
+    restore::{HOLE_BYTES, Restorer, already_exists, subtree},
     saver::{READ_BYTES, length},
 };
 
@@ -63,10 +63,9 @@ pub(crate) async fn restore(
     let work = async {
         let is_empty = volume.shows_nothing(&mount).await?;
         if !is_empty && !restorer.options.force && part.is_empty() {
-            return Err(Error::exists(
-                "the target already exists; choose another name with --to, or add --force. To continue an interrupted \
-                 restore, add --force --skip-unchanged",
-            ));
+            let mut error = already_exists();
+            error.message += ". To continue an interrupted restore, add --force --skip-unchanged";
+            return Err(error);
         }
         if !is_empty {
             restorer.check_may_overwrite()?;
