@@ -39,6 +39,8 @@ pub(crate) struct Group {
 /// What a job may depend on, besides its system.
 pub(crate) struct Round<'a> {
     pub number: u32,
+    /// The rounds of this group that follow.
+    pub remaining: u32,
     pub options: &'a Options,
 }
 
@@ -109,9 +111,11 @@ impl Group {
     fn run(&self, usable: &mut Vec<&System>, options: &Options, report: &mut Report) -> Vec<String> {
         let mut systems: Vec<&System> = usable.iter().copied().filter(|system| (self.applies_to)(system)).collect();
         let mut failures = Vec::new();
-        for number in 0..if self.is_once { 1 } else { options.rounds() } {
+        let count = if self.is_once { 1 } else { options.rounds() };
+        for number in 0..count {
+            let round = Round { number, remaining: count - 1 - number, options };
             systems.retain(|system| {
-                let Err(error) = self.run_round(system, &Round { number, options }, report) else { return true };
+                let Err(error) = self.run_round(system, &round, report) else { return true };
                 eprintln!("bench: failed: {error:#}");
                 failures.push(error.to_string());
                 usable.retain(|other| !self.is_always || !ptr::eq(*other, *system));
@@ -146,6 +150,8 @@ pub(crate) fn select(suite: &Suite, options: &Options) -> Vec<Group> {
     let is_selected = groups.iter().any(is_named);
     groups.retain(|group| is_named(group) || is_selected && group.is_always);
     for group in &mut groups {
+        // A group without a selected row only prepares the later groups.
+        group.is_once |= !is_named(group);
         group.workloads.retain(|workload| workload.is_needed || workload.matches(&options.only));
     }
     groups
@@ -230,9 +236,9 @@ mod tests {
     fn every_published_row_runs_in_every_round() {
         let options = parse("all").unwrap();
         let services = [workloads::CLUSTER, workloads::SERVER, workloads::ERASURE_HOST, tree::SUITE];
-        for group in services.iter().chain(&workloads::DISKS).flat_map(|suite| (suite.groups)(&options)) {
+        for group in services.iter().chain(&workloads::DISKS).flat_map(|suite| select(suite, &options)) {
             let names: Vec<&str> = group.names().collect();
-            assert!(!group.is_once || names.is_empty(), "{names:?}");
+            assert_eq!(group.is_once, names.is_empty(), "{names:?}");
         }
     }
 
@@ -253,6 +259,8 @@ mod tests {
             names(&workloads::CLUSTER, "all", "File: untar"),
             "EC: rebuild one OSD, MiB/s; File: untar, entries"
         );
+        let untar = select(&workloads::CLUSTER, &parse("all --only untar").unwrap());
+        assert!(untar.iter().all(|group| group.is_once == group.is_always), "the rebuild only prepares the cluster");
         let store = names(&workloads::LADDER, "--layers store", "read 4 MiB");
         assert_eq!(store, "read 4 MiB, 16 in flight, store");
     }

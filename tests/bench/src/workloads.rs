@@ -149,7 +149,7 @@ fn image_on(options: &Options, prefix: &str) -> Vec<Group> {
 fn prepare_image(options: &Options, size: &'static str) -> Group {
     let restart = options.compare.then(|| step(|system| setups::restart(system).map(drop)));
     let create = step(move |system| create_pools(system).and_then(|()| create_image(system, "replicated", size)));
-    group(restart.into_iter().chain([create])).once().always()
+    group(restart.into_iter().chain([create])).always()
 }
 
 /// Writes at depth 1 with a flush after every 64th: without a client cache, and with Ceph's default one.
@@ -250,19 +250,19 @@ fn block() -> [Workload; 6] {
 /// Each round loses another OSD, so that it cannot reuse the shards that the previous round has rebuilt. The last round
 /// loses the OSD with the highest ID, which stays out.
 fn rebuild(system: &System, round: &Round<'_>) -> Result<Figures> {
-    let lost_in = |number: u32| SEVEN_OSDS.count - 1 - (round.options.rounds() - 1 - number) % SEVEN_OSDS.count;
-    if let Some(previous) = round.number.checked_sub(1) {
-        system.bring_back(lost_in(previous))?;
+    let lost = |remaining: u32| SEVEN_OSDS.count - 1 - remaining % SEVEN_OSDS.count;
+    if round.number > 0 {
+        system.bring_back(lost(round.remaining + 1))?;
     }
     let mib = f64::from(ERASURE_IMAGE_MIB) * 1.5 / f64::from(SEVEN_OSDS.count);
-    Ok(Figures::counted(mib, mib / system.rebuild(lost_in(round.number))?.as_secs_f64()))
+    Ok(Figures::counted(mib, mib / system.rebuild(lost(round.remaining))?.as_secs_f64()))
 }
 
 fn cluster(_: &Options) -> Vec<Group> {
     let mut groups = vec![
-        group([step(create_erasure_image)]).once().always(),
+        group([step(create_erasure_image)]).always(),
         group([row("EC: rebuild one OSD, MiB/s", rebuild).target(CEPH, 3.0).needed()]).always(),
-        group([step(start_services)]).once().always(),
+        group([step(start_services)]).always(),
     ];
     // A small write puts data on three of the six OSDs.
     let turn_mib = 2 * SEVEN_OSDS.journal_mib();
@@ -280,7 +280,7 @@ fn cluster(_: &Options) -> Vec<Group> {
         sustained_writes("Block", REPLICATED, turn_mib),
         sustained_writes("EC", ERASURE, turn_mib),
         // The remaining rows need the space.
-        group(["erasure", "replicated"].map(remove)).once().always(),
+        group(["erasure", "replicated"].map(remove)).always(),
     ]);
     groups.extend(small_files("File", "wsync"));
     groups.extend(small_files("File, nowsync", "nowsync"));
