@@ -10,6 +10,7 @@ mod hosts;
 mod load;
 mod pause;
 mod releases;
+mod samples;
 mod test_cluster;
 mod wait;
 

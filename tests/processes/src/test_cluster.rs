@@ -110,16 +110,8 @@ impl TestCluster {
 
     /// Starts the cluster that a tar archive holds in its directory `cluster`. The cluster keeps its stored ports.
     pub async fn start_from_archive(archive: &Path) -> Result<Self> {
-        // The archive stores the OSDs' devices with all their zeros, which would take gigabytes on disk.
-        const WRITE_SPARSE: &str = r#"mkdir -p "$(dirname "$TAR_FILENAME")" &&
-            dd of="$TAR_FILENAME" bs=64K iflag=fullblock conv=sparse status=none && chmod "$TAR_MODE" "$TAR_FILENAME""#;
         let folder = temporary_folder()?;
-        let mut tar = Command::new("tar");
-        tar.current_dir(folder.path()).args(["--to-command", WRITE_SPARSE, "-xf"]).arg(archive);
-        let output = tar.output().context("start tar")?;
-        if !output.status.success() {
-            bail!("cannot unpack {}: {}", archive.display(), String::from_utf8_lossy(&output.stderr));
-        }
+        crate::samples::unpack(archive, folder.path())?;
         let options = UpOptions::new(folder.path().join("cluster"), program()?);
         let cluster = Self { _processes: Processes { folder: options.data.clone() }, folder, options };
         cluster.up().await?;
