@@ -252,9 +252,9 @@ impl Selection {
     fn runners(&self, tier: Tier) -> Vec<Vec<String>> {
         let mut runners = Vec::new();
         if self.has_binaries {
-            // More tests than cores, because many tests wait for timers and disks. A test takes three of these slots,
-            // and the last two are for tests that only wait: see `.config/nextest.toml`.
-            let threads = 3 * (thread::available_parallelism().map_or(1, usize::from) + 1) + 2;
+            // More tests than cores, because a test waits for timers and disks for half of its time on average. A test
+            // takes three of these slots, and the last two are for tests that only wait: see `.config/nextest.toml`.
+            let threads = 3 * (thread::available_parallelism().map_or(1, usize::from) + 3) + 2;
             let long = if tier == Tier::Long { "--profile=long --run-ignored=all" } else { "" };
             // Cargo's default selection also compiles the examples, which `./dev check` lints.
             let targets = if self.has_documentation { "--tests" } else { "" };
