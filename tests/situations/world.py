@@ -157,7 +157,9 @@ class World:
     @contextlib.contextmanager
     def tolerating(self, cause: Cause, workloads: list[Workload]) -> Iterator[None]:
         """Allows errors until the workloads have recovered from the situation in the block."""
-        for workload in workloads:
+        # A workload that tolerates the cause already must still do so in the later rows.
+        strict = [workload for workload in workloads if cause not in workload.tolerated]
+        for workload in strict:
             workload.tolerated.add(cause)
         yield
         self.expect_progress(workloads)
@@ -165,7 +167,7 @@ class World:
             # An MDS refuses creations for 2 s after the last write that the OSDs have refused.
             self.wait(3)
         with self.paused(workloads):
-            for workload in workloads:
+            for workload in strict:
                 workload.tolerated.remove(cause)
 
     def check_aftermath(self) -> None:
