@@ -11,5 +11,6 @@ mod full;
 mod objects;
 mod outages;
 mod rights;
+mod stale_monitor;
 mod tour;
 mod trouble;
