@@ -13,6 +13,7 @@ use futures::future::BoxFuture;
 use map::{ClusterMap, PublishedMap};
 use net::Identity;
 use platform::random_number;
+use replies::osd::OsdStat;
 use telemetry::clock::boot_clock_now;
 use tokio::{
     sync::{mpsc, watch},
@@ -22,7 +23,7 @@ use types::{BootNonce, ClientId, Epoch, Error, ErrorCode, Result, Time};
 use wire::{ControlReply, ControlRequest, MapShare};
 
 use crate::{
-    Config, Pool,
+    CommandArguments, Config, Pool,
     commands::Asker,
     direct_reads,
     driver::{Channels, Driver, closed},
@@ -265,6 +266,34 @@ impl Cluster {
             self.shared.shares.send(share).await.map_err(|_| closed())?;
             self.wait_for(|map| map.epoch >= newest).await
         })
+    }
+
+    /// Fetches a map that is at least as new as the leader's. Unlike [`Self::refresh_map`], it waits for a quorum, so
+    /// what this map lacks does not exist. Use it before deleting anything for that reason.
+    #[doc(hidden)]
+    pub fn confirmed_map(&self) -> BoxFuture<'_, Result<Arc<PublishedMap>>> {
+        Box::pin(async move {
+            let leader: OsdStat = self.command_as("osd stat", CommandArguments::new()).await?;
+            self.reach_epoch(Epoch(leader.epoch)).await
+        })
+    }
+
+    /// Returns a map that satisfies `condition`, or else a [confirmed](Self::confirmed_map) one. It needs no quorum if
+    /// this client or its monitor has such a map.
+    #[doc(hidden)]
+    pub async fn map_with(&self, condition: impl Fn(&ClusterMap) -> bool) -> Result<Arc<PublishedMap>> {
+        let mut map = self.map();
+        if !condition(map.map()) {
+            map = self.fetch_map().await?;
+        }
+        if condition(map.map()) { Ok(map) } else { self.confirmed_map().await }
+    }
+
+    pub(crate) async fn reach_epoch(&self, epoch: Epoch) -> Result<Arc<PublishedMap>> {
+        if self.map().epoch() < epoch {
+            self.fetch_map().await?;
+        }
+        self.wait_for(|map| map.epoch >= epoch).await
     }
 
     /// Opens a pool by name. Fails with `NotFound` if the latest map has no such pool.

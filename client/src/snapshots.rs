@@ -8,7 +8,7 @@
 //! placement groups keep what was.
 
 use map::{ClusterMap, PoolFlags};
-use replies::{osd::OsdStat, pool::SnapshotChange};
+use replies::pool::SnapshotChange;
 use types::{Epoch, Error, Result, SnapshotId, limits};
 use wire::{CloneRecord, SubOp, SubOpResult};
 
@@ -248,26 +248,8 @@ impl Pool {
         let mut arguments = CommandArguments::from([("pool".to_owned(), name)]);
         arguments.extend(argument.map(|(name, value)| (name.to_owned(), value)));
         let changed: SnapshotChange = self.cluster().command_as(prefix, arguments).await?;
-        self.reach_epoch(Epoch(changed.epoch)).await?;
+        self.cluster().reach_epoch(Epoch(changed.epoch)).await?;
         Ok(SnapshotId(changed.snapid))
-    }
-
-    async fn reach_epoch(&self, epoch: Epoch) -> Result<()> {
-        if self.map().epoch() < epoch {
-            self.cluster().refresh_map().await?;
-            self.cluster().wait_for(|map| map.epoch >= epoch).await?;
-        }
-        Ok(())
-    }
-
-    /// Fetches a map that has the snapshot, or else the leader's map. A refresh alone cannot prove that a snapshot does
-    /// not exist, because a monitor that has no contact with the leader replies with its own, older map.
-    async fn fetch_snapshot(&self, snapshot: SnapshotId) -> Result<()> {
-        if snapshot.0 > self.in_map(self.cluster().refresh_map().await?.map())?.snapshot_sequence {
-            let leader: OsdStat = self.cluster().command_as("osd stat", CommandArguments::new()).await?;
-            self.reach_epoch(Epoch(leader.epoch)).await?;
-        }
-        Ok(())
     }
 
     /// The pool as a map has it, whatever it is called there.
@@ -281,13 +263,10 @@ impl Pool {
     /// # Errors
     /// `NotFound` if the ID was never allocated.
     pub(crate) async fn know_snapshot(&self, snapshot: SnapshotId) -> Result<()> {
-        let is_given = || self.in_map(self.map().map()).map(|pool| snapshot.0 <= pool.snapshot_sequence);
-        if is_given()? {
-            return Ok(());
-        }
+        let is_given = |map: &ClusterMap| self.in_map(map).map(|pool| snapshot.0 <= pool.snapshot_sequence);
+        let fetch = || self.cluster().map_with(|map| is_given(map).unwrap_or(true));
         // In a box, since it is rare: every operation's future would have room for it, and futures are moved.
-        Box::pin(self.fetch_snapshot(snapshot)).await?;
-        if is_given()? {
+        if is_given(self.map().map())? || is_given(Box::pin(fetch()).await?.map())? {
             return Ok(());
         }
         Err(Error::coded(

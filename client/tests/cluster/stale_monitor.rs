@@ -55,7 +55,7 @@ impl ControlHandler for Follower {
 }
 
 #[tokio::test]
-async fn a_write_with_a_snapshot_that_the_monitor_lacks_succeeds() -> Result<()> {
+async fn a_client_finds_the_snapshots_and_pools_that_its_monitor_lacks() -> Result<()> {
     let (memory, pool) = testing::Cluster::with_pool("data").await?;
     let mut config = memory.config().clone();
     let key = ClusterKey::new(config.cluster_key()?.0);
@@ -80,5 +80,10 @@ async fn a_write_with_a_snapshot_that_the_monitor_lacks_succeeds() -> Result<()>
     behind.with_snapshot_context(&context).object("disk").write_full("second").await?;
     assert_eq!(pool.object("disk").at(snapshot).read_all().await?, "first");
     assert_eq!(pool.object("disk").read_all().await?, "second");
+
+    memory.create_pool("newer").await?;
+    follower.is_stale.store(true, SeqCst);
+    assert!(behind.cluster().refresh_map().await?.pool_by_name("newer").is_none());
+    assert!(behind.cluster().confirmed_map().await?.pool_by_name("newer").is_some());
     Ok(())
 }

@@ -241,8 +241,7 @@ impl Location {
 }
 
 pub(crate) async fn pool_by_id(cluster: &Cluster, id: PoolId) -> Result<Pool> {
-    let map = cluster.map();
-    let map = if map.pools.contains_key(&id) { map } else { cluster.refresh_map().await? };
+    let map = cluster.map_with(|map| map.pools.contains_key(&id)).await?;
     let missing = || Error::coded(ErrorCode::NoPool, format!("the pool with id {id} does not exist"));
     let pool = cluster.pool(&map.pools.get(&id).ok_or_else(missing)?.name).await?;
     if pool.id() != id {

@@ -295,5 +295,6 @@ fn blocklist(cluster: Rados, client: &str, seconds: u32) -> Result<c_int> {
     let (connection, expire) = (cluster.connection()?, seconds.to_string());
     let arguments = [("client", client), ("expire", &expire)];
     connection.change("osd blocklist add", if seconds == 0 { &arguments[..1] } else { &arguments })?;
-    connection.request(connection.cluster.set_epoch_barrier(connection.cluster.map().epoch())).map(|()| 0)
+    let epoch = connection.request(connection.cluster.confirmed_map())?.epoch();
+    connection.request(connection.cluster.set_epoch_barrier(epoch)).map(|()| 0)
 }

@@ -45,7 +45,7 @@ pub async fn guard_command(
         |name: &&String| given.get("pool2") == Some(name) && is_set("yes_i_really_really_mean_it") && !is_set("force");
     let Some(name) = given.get("pool").filter(is_guarded) else { return Ok(Vec::new()) };
     // The pool may be newer than this client's map.
-    cluster.refresh_map().await?;
+    cluster.confirmed_map().await?;
     let search = find_dependent(cluster, name).await;
     search.warnings.iter().for_each(|warning| tracing::info!("{warning}"));
     let Some(image) = search.image else { return Ok(search.warnings) };

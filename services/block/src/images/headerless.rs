@@ -32,7 +32,7 @@ pub(super) async fn remove_data(location: &Location, progress: Progress<'_>) -> 
     if !may_have_data(location).await? {
         return Ok(());
     }
-    let map = location.cluster().refresh_map().await?;
+    let map = location.cluster().confirmed_map().await?;
     let pools = [vec![location.image.pool], other_pools(&map, location.image.pool)].concat();
     let Some((data, objects)) = find_data(location, &pools).await? else { return Ok(()) };
     check_no_clones(location, &map, &pools).await?;

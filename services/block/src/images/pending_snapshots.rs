@@ -31,7 +31,7 @@ impl PendingSnapshots {
     pub fn run_round<'a>(&'a mut self, cluster: &'a Cluster) -> BoxFuture<'a, Result<()>> {
         Box::pin(async move {
             let earlier = std::mem::take(&mut self.unused);
-            let map = cluster.refresh_map().await?;
+            let map = cluster.confirmed_map().await?;
             if !map.daemons_support(Release::SEVENTH) {
                 return Ok(());
             }

@@ -158,13 +158,11 @@ impl Blobs {
     pub(crate) async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
         let Some(id) = id else { return Ok(Some(self.pool.clone())) };
         let cluster = self.pool.cluster();
-        let name = |map: &client::PublishedMap| Some(map.pools.values().find(|pool| pool.id.0 == id)?.name.clone());
-        let name = match name(&cluster.map()) {
-            None => name(&*cluster.refresh_map().await?),
-            found => found,
+        let map = cluster.map_with(|map| map.pools.keys().any(|pool| pool.0 == id)).await?;
+        let Some(name) = map.pools.values().find(|pool| pool.id.0 == id).map(|pool| &pool.name) else {
+            return Ok(None);
         };
-        let Some(name) = name else { return Ok(None) };
-        let pool = cluster.pool(&name).await?;
+        let pool = cluster.pool(name).await?;
         if pool.id().0 == id { Ok(Some(pool)) } else { Err(Error::retry(format!("pool `{name}` is being renamed"))) }
     }
 

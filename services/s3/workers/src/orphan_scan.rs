@@ -132,6 +132,6 @@ impl OrphanScan {
         let arguments = [("client".to_owned(), writer.to_string()), ("expire".to_owned(), FENCE_SECONDS.to_string())];
         cluster.command("osd blocklist add", CommandArguments::from(arguments), Vec::new()).await?;
         // From here on this client's operations carry an epoch that has the fence.
-        cluster.refresh_map().await.map(drop)
+        cluster.confirmed_map().await.map(drop)
     }
 }

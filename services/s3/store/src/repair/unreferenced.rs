@@ -138,7 +138,7 @@ fn is_unsettled(writers: &[Writer], tag: Tag) -> bool {
 impl Storage {
     /// A pool that holds the objects of a meta or index pool under another name. Gateways replace it with an empty one.
     async fn renamed_metadata_pool(&self) -> Result<Option<String>> {
-        let (map, own) = (self.cluster.refresh_map().await?, [&self.pools.meta, &self.pools.index, &self.pools.data]);
+        let (map, own) = (self.cluster.confirmed_map().await?, [&self.pools.meta, &self.pools.index, &self.pools.data]);
         for other in map.pools.values() {
             // Only the pool of a storage class has the key `use`.
             let is_candidate = other.applications.get("rgw").is_some_and(|keys| !keys.contains_key("use"));
