@@ -41,6 +41,8 @@ const LIBRARIES_OF_RELEASE_3: [Library; 15] = [
     ("ika-wire", "wire"),
 ];
 
+const TOOLCHAIN_FILE: &str = "rust-toolchain.toml";
+
 /// The enums of the MDS's protocol and store. `ika-fs` does not re-export them, and each release may add variants.
 const MDS_INTERNALS: [&str; 4] = ["ClientMessage", "Key", "Operation", "ServerMessage"];
 
@@ -96,6 +98,8 @@ fn provide_baseline(root: &Path, commit: &str, libraries: &[Library]) -> Result<
         return Ok(directory);
     }
     let tree = steps::unpack_commit(root, commit)?;
+    // The release's own toolchain would write another version of rustdoc's format.
+    fs::copy(root.join(TOOLCHAIN_FILE), tree.path().join(TOOLCHAIN_FILE)).context("select the checkout's toolchain")?;
     let mut cargo = steps::cargo_command();
     // The wrapper's name is part of the output's names, so a release shares only dependencies with the checkout.
     cargo.env("RUSTC_WORKSPACE_WRAPPER", "env").current_dir(tree.path());
