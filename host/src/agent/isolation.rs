@@ -13,7 +13,7 @@ use anyhow::Result;
 use client::{Epoch, PublishedMap};
 use futures::future::{join_all, select_ok};
 use telemetry::clock::boot_clock_now;
-use tokio::{net::TcpStream, time::timeout};
+use tokio::time::timeout;
 
 use super::duties::{Agent, SYNC_INTERVAL};
 use crate::{
@@ -28,7 +28,7 @@ use crate::{
 /// The roles that another host must take over. Managers, NFS servers and job workers lose their place by themselves.
 pub(super) const WITHDRAWN_ROLES: [Role; 2] = [Role::S3, Role::Mds];
 
-/// How long a host has to accept a connection. On a full, slow link, packets wait for seconds and some are lost. It is
+/// How long a host has to reply to a probe. On a full, slow link, packets wait for seconds and some are lost. It is
 /// shorter than the lifetime of `HOST_CUT_OFF`, which is reported after each probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// When the connection attempts of a probe begin. The last leaves the monitors time to mark a crashed OSD down.
@@ -69,11 +69,12 @@ fn targets(map: &PublishedMap, host: &str) -> Targets {
     all
 }
 
-/// Whether one of a host's OSDs accepts a connection. A refusal proves no path, because a firewall may have sent it.
+/// Whether one of a host's OSDs replies to a large packet. A refused connection proves no path, because a firewall may
+/// have refused it.
 async fn is_reachable(addresses: &[SocketAddr]) -> bool {
     let attempt = |(delay, address): (Duration, SocketAddr)| async move {
         platform::pause(delay).await;
-        TcpStream::connect(address).await
+        net::data::probe(address).await
     };
     let attempts = ATTEMPT_DELAYS.into_iter().zip(addresses.iter().copied().cycle()).map(|it| Box::pin(attempt(it)));
     let attempts = Vec::from_iter(attempts);
@@ -147,7 +148,10 @@ pub(super) async fn withdraw_while_cut_off(agent: &Agent) {
 #[cfg(test)]
 mod tests {
     use map::ClusterMap;
-    use tokio::net::TcpSocket;
+    use tokio::{
+        io::copy_bidirectional,
+        net::{TcpSocket, TcpStream},
+    };
 
     use super::*;
 
@@ -160,21 +164,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_is_unreachable_only_if_none_of_its_osds_accepts_a_connection_for_seconds() {
-        let [(open, accepts), (late, accepts_later), (_closed, refuses)] = [(); 3].map(|()| reserve());
-        let _open = open.listen(8).unwrap();
+    async fn a_host_is_unreachable_only_if_none_of_its_osds_replies_for_seconds() {
+        let daemons = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
+        let client = daemons.connect().await.unwrap();
+        let replies = client.map().osds.values().find_map(|osd| osd.address).unwrap();
+        let [(silent, only_accepts), (late, replies_later), (_closed, refuses)] = [(); 3].map(|()| reserve());
+        let _silent = silent.listen(8).unwrap();
         let hosts = [
-            ("open", vec![accepts]),
-            ("one crashed", vec![refuses, accepts]),
-            ("late", vec![accepts_later]),
+            ("open", vec![replies]),
+            ("one crashed", vec![refuses, replies]),
+            ("late", vec![replies_later]),
             ("rejected", vec![refuses]),
+            ("wrong MTU", vec![only_accepts]),
         ];
-        let listen_later = async {
+        tokio::spawn(async move {
             platform::pause(ATTEMPT_DELAYS[1]).await;
-            late.listen(8).unwrap()
-        };
+            let mut agent = late.listen(8)?.accept().await?.0;
+            copy_bidirectional(&mut agent, &mut TcpStream::connect(replies).await?).await
+        });
         let targets = hosts.map(|(host, addresses)| (host.to_owned(), addresses)).into();
-        assert_eq!(tokio::join!(find_unreachable(&targets), listen_later).0, ["rejected"]);
+        assert_eq!(find_unreachable(&targets).await, ["rejected", "wrong MTU"]);
     }
 
     #[tokio::test(start_paused = true)]

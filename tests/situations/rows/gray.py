@@ -10,6 +10,7 @@ from ..checks import expect, percentile, until
 from ..disk_server import Fault
 from ..hosts import Disk, Host, kill
 from ..world import World
+from .identity import use_remaining_gateway
 
 # The rules' deadlines, in seconds.
 WAIT_MAX = 15
@@ -156,15 +157,24 @@ def check_client_names_osd(world: World, host: Host, osd: int) -> None:
 
 
 def link(world: World) -> None:
-    """Health names both ends within 60 s. The map settles. A client that cannot reach an OSD names it in its error."""
+    """The faulty link is that of a host with a gateway, and then that of a host with a metadata server."""
+    for role in "s3", "mds":
+        host = world.random.choice(world.cluster.with_role(role))
+        check_link(world, host)
+    check_client_names_osd(world, host, world.cluster.osd_hosts.index(host))
+
+
+def check_link(world: World, host: Host) -> None:
+    """Health names both ends within 60 s. The map settles, and the clients continue."""
     cluster = world.cluster
-    host = world.random.choice(cluster.osd_hosts)
     osd, peers = cluster.osd_hosts.index(host), [peer for peer in cluster.osd_hosts if peer != host]
     # Health must name the host, and a heartbeat between it and another.
     faults = {
         TENTH_OF_PACKETS: ("OSD_SLOW_PING_TIME_BACK", f"to and from {host}", f"osd.{osd} on host {host}", " to osd."),
         LARGE_PACKETS: ("OSD_DOWN", f"osd.{osd} (host={host})", "large heartbeats get no reply from osd."),
     }
+    # Without large packets, a gateway on this host reaches no OSD that is up.
+    use_remaining_gateway(world, host)
     for packets, words in faults.items():
         world.say(f"the link of {host} drops: {packets}")
         with cluster.network.dropping(host, packets, peers):
@@ -173,7 +183,7 @@ def link(world: World) -> None:
             world.expect_settled_map(45)
             world.expect_progress()
         world.health.wait_until_ok()
-    check_client_names_osd(world, host, osd)
+    use_remaining_gateway(world, None)
 
 
 def slow_leader(world: World) -> None:

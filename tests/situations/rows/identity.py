@@ -139,25 +139,28 @@ def use_server(world: World, workloads: list[Workload], server: Server) -> None:
             workload.disconnect()
 
 
+def use_remaining_gateway(world: World, lost: Host | None) -> list[Workload]:
+    """Sends the S3 clients to a gateway on another host than `lost`, and returns them."""
+    uploaders = [workload for workload in world.workloads if workload.service.name == "s3"]
+    use_server(world, uploaders, Server.OTHER if lost == world.cluster.with_role("s3")[0] else Server.MAIN)
+    return uploaders
+
+
 def assured_host(world: World) -> None:
     """All acknowledged data remains, and all services continue. Each loss follows the previous host's return."""
     cluster = world.cluster
-    gateways = dict(zip(cluster.with_role("s3"), reversed(Server)))
-    uploaders = [workload for workload in world.workloads if workload.service.name == "s3"]
     for host in world.random.sample(list(cluster.hosts.values()), len(cluster.hosts)):
-        # The gateway that remains.
-        gateway = gateways.get(host, Server.MAIN)
-        use_server(world, uploaders, gateway)
+        uploaders = use_remaining_gateway(world, host)
         wait_for_assurance(world, "host", "keeps_serving")
         with cluster.powered_off([host]):
             world.say(f"{host} is lost")
             world.expect_progress()
             with world.paused():
-                verify = lambda each: each.verify(gateway if each in uploaders else Server.OTHER)
+                verify = lambda each: each.verify(each.server if each in uploaders else Server.OTHER)
                 in_parallel("verify the data", verify, world.workloads)
             world.expect_progress()
         until(f"{host} has returned", lambda: len(cluster.up_osds()) == len(cluster.osd_hosts))
-    use_server(world, uploaders, Server.MAIN)
+    use_remaining_gateway(world, None)
 
 
 def single_server(world: World) -> SingleServer:

@@ -14,6 +14,7 @@ use types::{EntityKind, Error, Result};
 use super::{
     encryption::{self, EncryptionRules},
     lending::may_lend,
+    probe,
     stream::{Connection, Stream},
 };
 use crate::{
@@ -57,6 +58,9 @@ impl From<Error> for HandshakeError {
 async fn read_step(stream: &mut dyn Connection) -> Result<(Step, Block), HandshakeError> {
     let mut block = [0; BLOCK_BYTES];
     stream.read_exact(&mut block).await?;
+    if block.starts_with(&probe::MAGIC) {
+        return Err(refused(probe::reply()));
+    }
     match decode_step(&block) {
         Ok(Step::Refusal(refusal)) => Err(HandshakeError::Refused { refusal, by_peer: true }),
         Ok(step) => Ok((step, block)),
