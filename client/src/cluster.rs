@@ -19,7 +19,7 @@ use tokio::{
     sync::{mpsc, watch},
     task::AbortHandle,
 };
-use types::{BootNonce, ClientId, Epoch, Error, ErrorCode, Result, Time};
+use types::{BootNonce, ClientId, Epoch, Error, ErrorCode, ErrorKind, Result, Time};
 use wire::{ControlReply, ControlRequest, MapShare};
 
 use crate::{
@@ -270,30 +270,44 @@ impl Cluster {
 
     /// Fetches a map that is at least as new as the leader's. Unlike [`Self::refresh_map`], it waits for a quorum, so
     /// what this map lacks does not exist. Use it before deleting anything for that reason.
+    ///
+    /// A key that may read maps but not run `osd stat` gets only a refreshed map.
     #[doc(hidden)]
     pub fn confirmed_map(&self) -> BoxFuture<'_, Result<Arc<PublishedMap>>> {
         Box::pin(async move {
-            let leader: OsdStat = self.command_as("osd stat", CommandArguments::new()).await?;
-            self.reach_epoch(Epoch(leader.epoch)).await
+            match self.command_as::<OsdStat>("osd stat", CommandArguments::new()).await {
+                Err(error) if error.kind == ErrorKind::Denied => self.fetch_map().await,
+                leader => self.reach_epoch(Epoch(leader?.epoch)).await,
+            }
         })
     }
 
     /// Returns a map that satisfies `condition`, or else a [confirmed](Self::confirmed_map) one. It needs no quorum if
     /// this client or its monitor has such a map.
     #[doc(hidden)]
-    pub async fn map_with(&self, condition: impl Fn(&ClusterMap) -> bool) -> Result<Arc<PublishedMap>> {
+    pub async fn map_with(&self, condition: impl Fn(&PublishedMap) -> bool) -> Result<Arc<PublishedMap>> {
         let mut map = self.map();
-        if !condition(map.map()) {
+        if !condition(&map) {
             map = self.fetch_map().await?;
         }
-        if condition(map.map()) { Ok(map) } else { self.confirmed_map().await }
+        if condition(&map) { Ok(map) } else { self.confirmed_map().await }
     }
 
     pub(crate) async fn reach_epoch(&self, epoch: Epoch) -> Result<Arc<PublishedMap>> {
         if self.map().epoch() < epoch {
             self.fetch_map().await?;
         }
-        self.wait_for(|map| map.epoch >= epoch).await
+        self.wait_for_epoch(epoch).await
+    }
+
+    /// Waits at most for the connection's timeout.
+    pub(crate) async fn wait_for_epoch(&self, epoch: Epoch) -> Result<Arc<PublishedMap>> {
+        let arrival = self.wait_for(|map| map.epoch >= epoch);
+        let Some(timeout) = self.monitor_timeout() else { return arrival.await };
+        tokio::time::timeout(timeout, arrival).await.unwrap_or_else(|_| {
+            let have = self.map().epoch();
+            Err(Error::coded(ErrorCode::TimedOut, format!("timed out waiting for map {epoch}; the newest is {have}")))
+        })
     }
 
     /// Opens a pool by name. Fails with `NotFound` if the latest map has no such pool.

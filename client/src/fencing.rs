@@ -109,18 +109,7 @@ impl Cluster {
     /// Waits until the connection has the map, at most for the connection's timeout.
     pub async fn set_epoch_barrier(&self, epoch: Epoch) -> Result<()> {
         // Requests carry the epoch of the connection's newest map, and that epoch never decreases.
-        let arrival = self.wait_for(|map| map.epoch >= epoch);
-        let outcome = match self.monitor_timeout() {
-            None => arrival.await,
-            Some(timeout) => tokio::time::timeout(timeout, arrival).await.unwrap_or_else(|_| {
-                let have = self.map().epoch();
-                Err(Error::coded(
-                    ErrorCode::TimedOut,
-                    format!("timed out waiting for map {epoch}; the newest is {have}"),
-                ))
-            }),
-        };
-        outcome?;
+        self.wait_for_epoch(epoch).await?;
         self.barrier().fetch_max(epoch.0, Ordering::Relaxed);
         Ok(())
     }

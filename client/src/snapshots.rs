@@ -264,7 +264,7 @@ impl Pool {
     /// `NotFound` if the ID was never allocated.
     pub(crate) async fn know_snapshot(&self, snapshot: SnapshotId) -> Result<()> {
         let is_given = |map: &ClusterMap| self.in_map(map).map(|pool| snapshot.0 <= pool.snapshot_sequence);
-        let fetch = || self.cluster().map_with(|map| is_given(map).unwrap_or(true));
+        let fetch = || self.cluster().map_with(|map| is_given(map.map()).unwrap_or(true));
         // In a box, since it is rare: every operation's future would have room for it, and futures are moved.
         if is_given(self.map().map())? || is_given(Box::pin(fetch()).await?.map())? {
             return Ok(());

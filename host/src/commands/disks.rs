@@ -120,7 +120,7 @@ impl DiskPlan {
         let name = options.name.clone().unwrap_or_else(|| stored.name.clone());
         let config = Config { name, keyring: options.keyring.clone().or_else(|| stored.keyring.clone()), ..stored };
         let cluster = connect(&config, 3 * REPLY_TIMEOUT).await.context("connect to the monitors")?;
-        let map = cluster.refresh_map().await.context("get the cluster map")?;
+        let map = cluster.confirmed_map().await.context("get the cluster map")?;
         let is_local = folder.osds().contains(&osd);
         let state = map.osds.get(&osd).filter(|_| !is_local || is_in_map(&folder, &map, osd));
         match state {

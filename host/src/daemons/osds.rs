@@ -199,16 +199,22 @@ pub(crate) fn is_in_map(folder: &Folder, map: &PublishedMap, osd: OsdId) -> bool
         || (state.up && process_of(folder, osd).is_ok_and(|process| process.is_some()))
 }
 
-/// Reports the OSDs whose device is missing. With a map, those that have been purged are forgotten instead.
+/// Reports the OSDs whose device is missing. With a connection, those that have been purged are forgotten instead.
 pub(crate) async fn report_missing(
     launcher: &mut Launcher<'_>,
     folder: &mut Folder,
     locations: &Locations,
-    map: Option<&PublishedMap>,
+    cluster: Option<&Cluster>,
 ) -> Result<()> {
     for (osd, location) in locations {
         let Location::Missing(cause) = location else { continue };
-        if map.is_some_and(|map| !is_in_map(folder, map, *osd)) {
+        let is_known = |map: &PublishedMap| is_in_map(folder, map, *osd);
+        // Without a reply from the leader, nothing counts as purged.
+        let is_purged = match cluster {
+            Some(cluster) => cluster.map_with(is_known).await.is_ok_and(|map| !is_known(&map)),
+            None => false,
+        };
+        if is_purged {
             forget_purged(launcher, folder, *osd).await?;
         } else {
             let advice = format!("if the disk has failed, run `ika disk replace {osd}` or `ika disk retire {osd}`");
@@ -255,7 +261,10 @@ pub(crate) async fn forget_purged(
 
 /// Creates and starts the OSDs that have no store yet, then waits until every running OSD of this host is up.
 pub(crate) async fn start_new(launcher: &mut Launcher<'_>, folder: &mut Folder, cluster: &Cluster) -> Result<()> {
-    let map = cluster.refresh_map().await.context("get the cluster map")?;
+    let has_all_stores = folder.osds().into_iter().all(|osd| is_created(folder, osd));
+    // In an older map, an OSD without a store could look purged or new.
+    let map = if has_all_stores { cluster.refresh_map().await } else { cluster.confirmed_map().await };
+    let map = map.context("get the cluster map")?;
     let mut new = Vec::new();
     for osd in folder.osds() {
         if is_created(folder, osd) {

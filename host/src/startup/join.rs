@@ -295,9 +295,10 @@ async fn plan_member(folder: Folder, options: &JoinOptions, survey: &mut Survey)
             unknown.push((device, content));
         }
     }
-    // Without a reply from the monitors, nothing counts as purged.
+    // Without a reply from the leader, nothing counts as purged.
     let is_routine = missing.is_empty() && unknown.is_empty();
-    let map = if is_routine { None } else { connect_as_host(&folder, REPLY_TIMEOUT).await.ok().map(|own| own.map()) };
+    let confirm = async || connect_as_host(&folder, REPLY_TIMEOUT).await.ok()?.confirmed_map().await.ok();
+    let map = if is_routine { None } else { confirm().await };
     let map = map.as_deref();
     let is_purged = |osd: &OsdId| map.is_some_and(|map| !is_in_map(&folder, map, *osd));
     let purged: Vec<OsdId> = missing.into_iter().filter(is_purged).collect();

@@ -73,8 +73,7 @@ pub(crate) async fn start_osds(
         }
         _ => connect_as_host(folder, quorum_timeout(folder, &launcher.report)).await,
     };
-    let map = connected.as_ref().ok().filter(|_| !is_unattended).map(Cluster::map);
-    report_missing(launcher, folder, locations, map.as_deref()).await?;
+    report_missing(launcher, folder, locations, connected.as_ref().ok().filter(|_| !is_unattended)).await?;
     match connected {
         Ok(cluster) => match complete_osds(folder, launcher, &cluster).await {
             Ok(()) => return Ok(Some(cluster)),

@@ -59,7 +59,7 @@ impl MoveSpec {
 
     /// The move that the monitors have recorded for the protection goal, if there is one.
     pub async fn of_goal(cluster: &Cluster) -> Result<Option<Self>> {
-        let map = stages::leaders_map(cluster).await?;
+        let map = cluster.confirmed_map().await?;
         Ok(stages::target(&map).map(|_| Self { class: STANDARD.to_owned(), follows_goal: true }))
     }
 
@@ -80,7 +80,7 @@ impl MoveSpec {
 
     /// Makes the move in this process. `report` also describes a move that fails.
     pub async fn perform(&self, cluster: &Cluster, meter: &Meter, report: &mut MoveReport) -> Result<()> {
-        let (s3, map) = (Administration::open(cluster.clone()).await?, stages::leaders_map(cluster).await?);
+        let (s3, map) = (Administration::open(cluster.clone()).await?, cluster.confirmed_map().await?);
         let Some(target) = stages::target(&map).filter(|_| self.follows_goal) else {
             return self.gather(cluster, &s3, meter, report).await;
         };
@@ -160,7 +160,7 @@ impl MoveJob {
     /// The pool of the class STANDARD, if the operator has chosen it.
     pub async fn operators_pool(cluster: &Cluster) -> Result<Option<String>> {
         let Some(s3) = Administration::open_existing(cluster.clone()).await? else { return Ok(None) };
-        stages::operators_pool(&*stages::leaders_map(cluster).await?, &s3).await
+        stages::operators_pool(&*cluster.confirmed_map().await?, &s3).await
     }
 
     /// Submits a move if uploads have avoided an erasure-coded pool that takes writes again. `s3` keeps the connection

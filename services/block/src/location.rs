@@ -241,7 +241,8 @@ impl Location {
 }
 
 pub(crate) async fn pool_by_id(cluster: &Cluster, id: PoolId) -> Result<Pool> {
-    let map = cluster.map_with(|map| map.pools.contains_key(&id)).await?;
+    // Ids are never reused, so any map from after the pool's creation shows whether it is gone.
+    let map = cluster.map_with(|map| id < map.pool_next).await?;
     let missing = || Error::coded(ErrorCode::NoPool, format!("the pool with id {id} does not exist"));
     let pool = cluster.pool(&map.pools.get(&id).ok_or_else(missing)?.name).await?;
     if pool.id() != id {

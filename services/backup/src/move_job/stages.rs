@@ -1,23 +1,13 @@
 //! Follows the [`Stage`]s in which the monitors record where `ika protection set` wants the S3 data.
 
-use std::sync::Arc;
-
-use client::{Cluster, CommandArguments, Error, PublishedMap, Result};
+use client::{Cluster, Error, PublishedMap, Result};
 use protection::{S3_DATA_POOL, Stage};
-use replies::osd::OsdStat;
 use s3::Administration;
 
 use super::STANDARD;
 
 fn managed_pools(map: &PublishedMap) -> impl Iterator<Item = (&str, Stage)> {
     map.pools.values().filter_map(|pool| Some((pool.name.as_str(), Stage::of(pool)?)))
-}
-
-/// A map with all acknowledged changes. Unlike `refresh_map`, this waits for a leader, which runs `osd stat`.
-pub(super) async fn leaders_map(cluster: &Cluster) -> Result<Arc<PublishedMap>> {
-    let stat: OsdStat = cluster.command_as("osd stat", CommandArguments::new()).await?;
-    cluster.refresh_map().await?;
-    cluster.wait_for(|map| map.epoch.0 >= stat.epoch).await
 }
 
 /// The pool of the class STANDARD, if the operator has chosen it.
@@ -42,7 +32,7 @@ pub(super) async fn finish(
 ) -> Result<()> {
     let classes = s3.storage_classes().await?;
     // Another command may have chosen another target meanwhile.
-    let latest = leaders_map(cluster).await?;
+    let latest = cluster.confirmed_map().await?;
     let stages = |map: &PublishedMap| {
         managed_pools(map).map(|(pool, stage)| (pool.to_owned(), stage.is_target())).collect::<Vec<_>>()
     };

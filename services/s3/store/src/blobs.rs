@@ -158,7 +158,7 @@ impl Blobs {
     pub(crate) async fn pool(&self, id: Option<u64>) -> Result<Option<Pool>> {
         let Some(id) = id else { return Ok(Some(self.pool.clone())) };
         let cluster = self.pool.cluster();
-        let map = cluster.map_with(|map| map.pools.keys().any(|pool| pool.0 == id)).await?;
+        let map = cluster.map_with(|map| id < map.pool_next.0).await?;
         let Some(name) = map.pools.values().find(|pool| pool.id.0 == id).map(|pool| &pool.name) else {
             return Ok(None);
         };
