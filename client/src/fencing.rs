@@ -7,7 +7,7 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use replies::osd::Fence;
-use types::{Error, ErrorCode, Release, Result};
+use types::{Release, Result};
 
 use crate::{Cluster, CommandArguments, Options};
 

@@ -105,6 +105,8 @@ pub use watch::{Notification, NotifyOutcome, Watch};
 
 #[doc(hidden)]
 pub use net::control::RawCodec;
+#[doc(hidden)]
+pub use net::data::probe as probe_osd;
 /// Opens a listening socket with the options that the daemons use. Intended for gateways.
 pub use net::listen;
 #[doc(hidden)]

@@ -7,13 +7,18 @@
 //! 1. The agent probes only while the monitors have marked down all OSDs near it, none of them for a proven death.
 //! 2. Nothing is stored, so the services return with the link, with the loss of the other side, or with a new agent.
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    time::Duration,
+};
 
 use anyhow::Result;
 use client::{Epoch, PublishedMap};
 use futures::future::{join_all, select_ok};
 use telemetry::clock::boot_clock_now;
-use tokio::time::timeout;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::duties::{Agent, SYNC_INTERVAL};
 use crate::{
@@ -69,24 +74,43 @@ fn targets(map: &PublishedMap, host: &str) -> Targets {
     all
 }
 
-/// Whether one of a host's OSDs replies to a large packet. A refused connection proves no path, because a firewall may
-/// have refused it.
-async fn is_reachable(addresses: &[SocketAddr]) -> bool {
+/// The best result of the probes of one host's OSDs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Path {
+    /// No connection was accepted. A refusal proves no path, because a firewall may have sent it.
+    Cut,
+    /// A connection was accepted, but a large packet got no reply.
+    Silent,
+    Whole,
+}
+
+async fn probe_host(addresses: &[SocketAddr]) -> Path {
+    let has_connected = &AtomicBool::new(false);
     let attempt = |(delay, address): (Duration, SocketAddr)| async move {
         platform::pause(delay).await;
-        net::data::probe(address).await
+        let stream = TcpStream::connect(address).await?;
+        has_connected.store(true, Relaxed);
+        client::probe_osd(stream).await
     };
     let attempts = ATTEMPT_DELAYS.into_iter().zip(addresses.iter().copied().cycle()).map(|it| Box::pin(attempt(it)));
     let attempts = Vec::from_iter(attempts);
-    attempts.is_empty() || matches!(timeout(PROBE_TIMEOUT, select_ok(attempts)).await, Ok(Ok(_)))
+    if attempts.is_empty() || matches!(timeout(PROBE_TIMEOUT, select_ok(attempts)).await, Ok(Ok(_))) {
+        Path::Whole
+    } else if has_connected.load(Relaxed) {
+        Path::Silent
+    } else {
+        Path::Cut
+    }
 }
 
 /// Probes the hosts, or an even sample of them.
 async fn find_unreachable(targets: &Targets) -> Vec<String> {
     let sample = Vec::from_iter(targets.iter().step_by(targets.len().div_ceil(PROBED_MAX).max(1)));
-    let probes = Vec::from_iter(sample.iter().map(|(_, addresses)| is_reachable(addresses)));
-    let failed = sample.into_iter().zip(join_all(probes).await).filter(|(_, is_reachable)| !is_reachable);
-    failed.map(|((host, _), _)| host.clone()).collect()
+    let paths = join_all(Vec::from_iter(sample.iter().map(|(_, addresses)| probe_host(addresses)))).await;
+    // A frozen or overloaded host is silent too. A wrong MTU on this side silences most of them.
+    let loses_large_packets = 2 * paths.iter().filter(|path| **path == Path::Silent).count() > paths.len();
+    let has_failed = |path: Path| path == Path::Cut || (path == Path::Silent && loses_large_packets);
+    sample.into_iter().zip(paths).filter(|(_, path)| has_failed(*path)).map(|((host, _), _)| host.clone()).collect()
 }
 
 /// Kills the services, because they could finish no request in an orderly stop.
@@ -148,10 +172,7 @@ pub(super) async fn withdraw_while_cut_off(agent: &Agent) {
 #[cfg(test)]
 mod tests {
     use map::ClusterMap;
-    use tokio::{
-        io::copy_bidirectional,
-        net::{TcpSocket, TcpStream},
-    };
+    use tokio::{io::copy_bidirectional, net::TcpSocket};
 
     use super::*;
 
@@ -164,18 +185,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_host_is_unreachable_only_if_none_of_its_osds_replies_for_seconds() {
+    async fn a_host_is_unreachable_if_it_accepts_no_connection_for_seconds_or_if_most_hosts_are_silent() {
         let daemons = testing::Cluster::start(testing::Settings { osds: 1, ..Default::default() }).await.unwrap();
         let client = daemons.connect().await.unwrap();
         let replies = client.map().osds.values().find_map(|osd| osd.address).unwrap();
         let [(silent, only_accepts), (late, replies_later), (_closed, refuses)] = [(); 3].map(|()| reserve());
-        let _silent = silent.listen(8).unwrap();
+        let _silent = silent.listen(16).unwrap();
         let hosts = [
             ("open", vec![replies]),
             ("one crashed", vec![refuses, replies]),
             ("late", vec![replies_later]),
             ("rejected", vec![refuses]),
-            ("wrong MTU", vec![only_accepts]),
+            ("frozen", vec![only_accepts]),
         ];
         tokio::spawn(async move {
             platform::pause(ATTEMPT_DELAYS[1]).await;
@@ -183,7 +204,11 @@ mod tests {
             copy_bidirectional(&mut agent, &mut TcpStream::connect(replies).await?).await
         });
         let targets = hosts.map(|(host, addresses)| (host.to_owned(), addresses)).into();
-        assert_eq!(find_unreachable(&targets).await, ["rejected", "wrong MTU"]);
+        let behind_wrong_mtu = [("a", only_accepts), ("b", only_accepts), ("c", replies)];
+        let behind_wrong_mtu = behind_wrong_mtu.map(|(host, address)| (host.to_owned(), vec![address])).into();
+        let (unreachable, silent) = tokio::join!(find_unreachable(&targets), find_unreachable(&behind_wrong_mtu));
+        assert_eq!(unreachable, ["rejected"]);
+        assert_eq!(silent, ["a", "b"]);
     }
 
     #[tokio::test(start_paused = true)]

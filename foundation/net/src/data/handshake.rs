@@ -58,8 +58,9 @@ impl From<Error> for HandshakeError {
 async fn read_step(stream: &mut dyn Connection) -> Result<(Step, Block), HandshakeError> {
     let mut block = [0; BLOCK_BYTES];
     stream.read_exact(&mut block).await?;
-    if block.starts_with(&probe::MAGIC) {
-        return Err(refused(probe::reply()));
+    if let Some(echo) = probe::echo(&block) {
+        stream.write_all(&echo).await?;
+        return Err(refused(probe::refusal()));
     }
     match decode_step(&block) {
         Ok(Step::Refusal(refusal)) => Err(HandshakeError::Refused { refusal, by_peer: true }),

@@ -191,7 +191,7 @@ async fn shake_hands(
             visitors.note_accepted(stream.is_encrypted);
             return Some(Session::over(stream, proved, admission, visitors, Some(slot)));
         }
-        Some(Err(HandshakeError::Refused { refusal, by_peer: false })) if refusal == super::probe::reply() => {}
+        Some(Err(HandshakeError::Refused { refusal, by_peer: false })) if refusal == super::probe::refusal() => {}
         Some(Err(HandshakeError::Refused { refusal, by_peer })) => {
             visitors.note_refused(refusal.reason);
             let who = if by_peer { "a peer refused" } else { "refused" };

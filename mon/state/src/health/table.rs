@@ -102,7 +102,8 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
         cause: "A host reaches the monitors, but not the OSDs that serve. Its own OSDs, or those of its rack or room, \
                 are down.",
         effect: "these hosts have stopped their S3 gateways and metadata servers, and given up the floating address",
-        remedy: "Repair the network between the named hosts. The services then start again by themselves.",
+        remedy: "Repair the network between the named hosts, and compare their MTUs. The services then start \
+                 again by themselves.",
         next: "ika osd tree down",
         guide: "docs/operating/two-hosts.md#when-something-fails",
     }
