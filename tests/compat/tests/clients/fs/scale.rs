@@ -1,6 +1,9 @@
 //! A directory that is far larger than the cache of the MDS.
 
-use std::fs;
+use std::{
+    fs,
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+};
 
 use anyhow::{Context, Result, ensure};
 use filesystem::{Credentials, FileSystem, MountOptions};
@@ -11,8 +14,10 @@ use tokio::time::Instant;
 use super::fixture::{Process, Site, wait_until};
 
 const CACHE_MIB: u64 = 64;
-/// What a daemon may need besides its cache: the program, its connections, and memory that the allocator keeps.
-const OVERHEAD_MIB: u64 = 64;
+/// What a daemon may need besides its cache: its connections, and memory that the allocator keeps.
+const OVERHEAD_MIB: u64 = 32;
+/// The changes between two measurements of the memory.
+const SAMPLE_INTERVAL: u64 = 100;
 /// Requests in flight.
 const PARALLEL: usize = 48;
 
@@ -24,12 +29,26 @@ struct Server<'c> {
 }
 
 impl Server<'_> {
-    fn check_memory(&self, when: &str) -> Result<()> {
+    /// Counts no pages of the program. All daemons share those, and their number depends on the build and the kernel.
+    fn check_memory(&self, when: &str) -> Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
-        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("the status has a peak")?;
-        let peak = peak.trim_end_matches("kB").trim().parse::<u64>()? >> 10;
-        println!("peak memory of the MDS {when}: {peak} MiB");
-        ensure!(peak <= CACHE_MIB + OVERHEAD_MIB, "the MDS has used {peak} MiB {when}");
+        let used = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
+        let used = used.trim_end_matches("kB").trim().parse::<u64>()? >> 10;
+        ensure!(used <= CACHE_MIB + OVERHEAD_MIB, "the MDS uses {used} MiB while {when}");
+        Ok(used)
+    }
+
+    /// Makes one change for each entry, and watches the memory meanwhile.
+    async fn change_all(&self, what: &str, entries: u64, change: impl AsyncFn(u64) -> Result<()>) -> Result<()> {
+        let (begun, peak, change) = (Instant::now(), &AtomicU64::new(0), &change);
+        let step = |number: u64| async move {
+            if number.is_multiple_of(SAMPLE_INTERVAL) {
+                peak.fetch_max(self.check_memory(what)?, Relaxed);
+            }
+            change(number).await
+        };
+        stream::iter(0..entries).map(Ok).try_for_each_concurrent(PARALLEL, step).await?;
+        println!("{what} {entries} entries: {:.1?}, with at most {} MiB", begun.elapsed(), peak.load(Relaxed));
         Ok(())
     }
 
@@ -60,21 +79,17 @@ async fn a_directory_of_a_million_entries_stays_within_the_memory_budget() -> Re
     let (fs, root, entries) = (&fs, &Credentials::root(), tests_kit::count(50_000, 1_000_000));
     let mut server = Server { site, process, failovers: 0 };
     server.fail_over(fs, "of an empty volume").await?;
-    server.check_memory("with an empty volume")?;
     let directory = fs.mkdir(fs.root(), b"large", 0o755, 0, root).await?.id;
-    let numbers = || stream::iter(0..entries).map(Ok);
 
-    let begun = Instant::now();
-    let create = |number| async move { fs.mknod(directory, &name(number), 0o644, 0, 0, root).await.map(drop) };
-    numbers().try_for_each_concurrent(PARALLEL, create).await?;
-    println!("creating {entries} entries: {:.1?}", begun.elapsed());
-    server.check_memory("after the creation")?;
+    let create = async |number| Ok(fs.mknod(directory, &name(number), 0o644, 0, 0, root).await.map(drop)?);
+    server.change_all("creating", entries, create).await?;
     server.fail_over(fs, "with all entries").await?;
 
     let (begun, mut names, mut position) = (Instant::now(), Vec::new(), 2);
     while let page = fs.read_dir(directory, position, root).await?
         && let Some(last) = page.last()
     {
+        server.check_memory("listing")?;
         position = last.next;
         names.extend(page.into_iter().map(|entry| entry.name));
     }
@@ -82,12 +97,10 @@ async fn a_directory_of_a_million_entries_stays_within_the_memory_budget() -> Re
     names.sort();
     ensure!(names.into_iter().eq((0..entries).map(name)), "the listing has other names");
 
-    let begun = Instant::now();
-    let remove = |number| async move { fs.unlink(directory, &name(number), root).await };
-    numbers().try_for_each_concurrent(PARALLEL, remove).await?;
+    let remove = async |number| Ok(fs.unlink(directory, &name(number), root).await?);
+    server.change_all("removing", entries, remove).await?;
     fs.rmdir(fs.root(), b"large", root).await?;
-    println!("removing them: {:.1?}", begun.elapsed());
-    server.check_memory("after the removal")?;
+    server.check_memory("removing")?;
     server.fail_over(fs, "after the removal").await?;
     fs.unmount().await?;
     site.finish()
