@@ -2,7 +2,6 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
-    fs,
     path::PathBuf,
     process::Child,
     rc::Rc,
@@ -278,11 +277,8 @@ impl System {
 
 /// Adds [`Figure::SERVER_MEMORY`] of these processes during the work, from ten samples a second.
 pub(crate) fn with_peak_memory(processes: &[u32], work: impl FnOnce() -> Result<Figures>) -> Result<Figures> {
-    let kibibytes = |id: &u32| {
-        let status = fs::read_to_string(format!("/proc/{id}/status")).context("a daemon has ended")?;
-        let word = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1);
-        anyhow::Ok(word.context("a daemon has ended")?.parse::<u64>()?)
-    };
+    let kibibytes =
+        |id: &u32| anyhow::Ok(tests_daemons::anonymous_bytes((*id).into()).context("a daemon has ended")? >> 10);
     thread::scope(|scope| {
         let (running, ended) = mpsc::sync_channel::<()>(0);
         let sampler = scope.spawn(move || {

@@ -1,14 +1,11 @@
 //! A directory that is far larger than the cache of the MDS.
 
-use std::{
-    fs,
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
-};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use filesystem::{Credentials, FileSystem, MountOptions};
 use futures::{StreamExt, TryStreamExt, stream};
-use tests_daemons::TestCluster;
+use tests_daemons::{TestCluster, anonymous_bytes};
 use tokio::time::Instant;
 
 use super::fixture::{Process, Site, wait_until};
@@ -29,11 +26,8 @@ struct Server<'c> {
 }
 
 impl Server<'_> {
-    /// Counts no pages of the program. All daemons share those, and their number depends on the build and the kernel.
     fn check_memory(&self, when: &str) -> Result<u64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.process.0.id()))?;
-        let used = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).context("no RssAnon")?;
-        let used = used.trim_end_matches("kB").trim().parse::<u64>()? >> 10;
+        let used = anonymous_bytes(self.process.0.id().into())? >> 20;
         ensure!(used <= CACHE_MIB + OVERHEAD_MIB, "the MDS uses {used} MiB while {when}");
         Ok(used)
     }

@@ -1,9 +1,9 @@
 //! A server under a container's memory limit. The tests only show the limit to the server, and measure its memory.
 
-use std::{fs, io::Write, net::TcpStream, path::Path, process::Command};
+use std::{io::Write, net::TcpStream, path::Path, process::Command};
 
 use anyhow::{Context, Result, ensure};
-use tests_daemons::{Processes, eventually, program, temporary_folder};
+use tests_daemons::{Processes, anonymous_bytes, eventually, program, temporary_folder};
 
 use super::{MIB, Running, S3, ika, in_own_network, refuses, with_server};
 
@@ -18,13 +18,6 @@ fn limited_server(mebibytes: u64, directories: &[&Path]) -> Result<Command> {
     let mut command = Command::new("unshare");
     command.args(["--mount", "sh", "-c", &script, "sh"]).arg(program()?);
     Ok(with_server(command, directories))
-}
-
-/// The memory of a process that the kernel cannot reclaim.
-fn anonymous_bytes(pid: u64) -> Result<u64> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let kibibytes = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1).context("no RssAnon")?;
-    Ok(kibibytes.parse::<u64>()? << 10)
 }
 
 #[test]
