@@ -410,10 +410,15 @@ fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
     let mut fleet = three_hosts();
     fleet.add_host("d", &[1], 100 * GIB);
     fleet.tick();
-    assert!(fleet.run("protection set room").contains("some hosts are in no room"));
+    let reply = fleet.run("protection set room");
+    assert!(reply.contains("some hosts are in no room") && reply.contains("they move to three rooms"), "{reply}");
     for (host, room) in [("a", "east"), ("b", "east"), ("c", "west"), ("d", "west")] {
         fleet.run(&format!("osd crush move {host} room={room} root=default"));
     }
+    fleet.run("config set global osd_pool_default_size 2");
+    let reply = fleet.run("protection set room");
+    assert!(reply.contains("repeat this command then, because the pools do not move to two rooms"), "{reply}");
+    fleet.run("config set global osd_pool_default_size 3");
     fleet.run("protection set room");
     assert_eq!(fleet.layout("p"), "4 2 replicated_two_rooms");
     fleet.settle();

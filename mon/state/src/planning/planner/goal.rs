@@ -81,9 +81,7 @@ fn place_replicas(
     if let Some((level, Err(cause))) = layout {
         record.awaits_move = true;
         lines.push(format!("the pools cannot move to separate {level}s yet: {cause}"));
-        lines.push(format!(
-            "they move to three {level}s as soon as they can; for two {level}s, repeat this command then"
-        ));
+        lines.push(Layout::describe_awaited_move(view.map.map(), level));
     }
     if record.declines_hosts() && !may_share_hosts {
         lines.push("the pools keep their failure domains, because some OSDs share a disk".to_owned());

@@ -74,6 +74,15 @@ impl Layout {
         fits.then_some(layout).ok_or_else(|| format!("some {level}s are down or too small for their share of the data"))
     }
 
+    /// What happens once the obstacle that [`Self::choose`] has named is gone. See [`plan_awaited_move`].
+    pub fn describe_awaited_move(map: &ClusterMap, level: Level) -> String {
+        if Self::of_hierarchy(map, level).is_ok_and(|layout| layout.is_stretch) {
+            format!("repeat this command then, because the pools do not move to two {level}s by themselves")
+        } else {
+            format!("they move to three {level}s as soon as they can; for two {level}s, repeat this command then")
+        }
+    }
+
     pub fn size(self) -> u32 {
         if self.is_stretch { 4 } else { FULL_SIZE }
     }
