@@ -87,7 +87,7 @@ fn has_one_disk(topology: &Topology) -> bool {
 }
 
 fn lost_domain(level: Level, finding: &Finding) -> String {
-    finding.domain.as_ref().map_or_else(|| format!("a {level}"), |domain| format!("{level} {domain}"))
+    finding.describe_domain(level).unwrap_or_else(|| format!("a {level}"))
 }
 
 fn list_findings(survival: &Survival, topology: &Topology, explain: fn(&str) -> String) -> String {

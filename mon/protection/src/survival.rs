@@ -12,7 +12,7 @@ use map::Pool;
 use serde::{Deserialize, Serialize};
 use types::OsdId;
 
-use crate::{Copies, Level, Place, Service, Topology};
+use crate::{Copies, Level, Place, Service, Topology, topology::NO_BUCKET};
 
 /// The effect of a failure, from worst to best.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -44,6 +44,14 @@ impl Finding {
 
     fn unknown(cause: String) -> Self {
         Self { verdict: Verdict::Unknown, domain: None, cause }
+    }
+
+    /// The failure domain as a message names it, such as `rack r1`.
+    pub fn describe_domain(&self, level: Level) -> Option<String> {
+        self.domain.as_deref().map(|domain| match domain {
+            NO_BUCKET => format!("the hosts that are in no {level}"),
+            _ => format!("{level} {domain}"),
+        })
     }
 }
 

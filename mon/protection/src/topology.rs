@@ -17,6 +17,9 @@ use records::hosts::DiskUse;
 use serde::{Deserialize, Serialize};
 use types::{OsdId, Release};
 
+/// The failure domain of the hosts that have no bucket at a level.
+pub(crate) const NO_BUCKET: &str = "(none)";
+
 /// A kind of failure domain. Each contains those before it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -136,7 +139,7 @@ impl Place {
         match level {
             Level::Disk => &self.disk,
             Level::Host => &self.host,
-            _ => self.buckets.get(&level).map_or("(none)", String::as_str),
+            _ => self.buckets.get(&level).map_or(NO_BUCKET, String::as_str),
         }
     }
 }

@@ -109,7 +109,7 @@ impl Report<'_> {
         lines.extend(self.missing.iter().map(|line| format!("missing:  {line}")));
         lines.push(String::new());
         for (level, finding) in levels {
-            let lost = finding.domain.as_ref().map(|domain| format!("without {domain}, ")).unwrap_or_default();
+            let lost = finding.describe_domain(*level).map(|domain| format!("without {domain}, ")).unwrap_or_default();
             let cause = if finding.cause.is_empty() { String::new() } else { format!(" ({lost}{})", finding.cause) };
             lines.push(format!("loss of 1 {level}: {}{cause}", words(finding.verdict)));
         }

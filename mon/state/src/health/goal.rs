@@ -74,7 +74,7 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
     for service in topology.services.iter().filter(|service| required(&service.name, service.holds_data)) {
         let finding = service.worst(level);
         if finding.verdict < Verdict::KeepsServing {
-            let lost = finding.domain.map(|domain| format!("without {level} {domain}, ")).unwrap_or_default();
+            let lost = finding.describe_domain(level).map(|domain| format!("without {domain}, ")).unwrap_or_default();
             let remedy = match level {
                 Level::Disk => "three monitors must run, or a server needs directories on two disks".to_owned(),
                 _ if !hardware.absent_monitors.is_empty() => {

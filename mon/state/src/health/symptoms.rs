@@ -185,7 +185,10 @@ pub(crate) fn down_advice(view: &View<'_>, osd: OsdId) -> String {
     if hang(view, osd).is_some() {
         format!("check the kernel log and the cable; {}", replacement_advice(map, osd))
     } else if report_of(view, osd).is_some_and(|report| !report.unreachable.is_empty()) {
-        format!("compare the MTU of host {host}, its peers and the switch ports; the OSD boots when it gets replies")
+        format!(
+            "check the links, and compare the MTU of host {host}, its peers and the switch ports; the OSD boots when \
+             it gets replies"
+        )
     } else {
         format!("check the OSD's log on host {host}; the OSD boots when the hold-down ends")
     }

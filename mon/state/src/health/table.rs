@@ -332,8 +332,9 @@ pub(crate) const CONDITIONS: &[Condition] = conditions! {
     }
     "OSD_HOST_DOWN" (Warning, Computed(osds::osd_host_down)) {
         cause: "All OSDs of a host that are marked in are down.",
-        effect: "all OSDs of a host are down; unless `ika why osd N` names a cause, check its power and network",
-        remedy: "Start the host. If it is gone for good, join a replacement and remove it.",
+        effect: "all OSDs of a host are down; unless `ika why osd N` names a cause, check its power and network, and \
+                 replace a host that is gone for good",
+        remedy: "Start the host. If it is gone for good, join a replacement, and run `ika host rm HOST --drain`.",
         next: "ika osd tree down",
         guide: "docs/operating/troubleshooting.md#an-osd-is-down",
     }
