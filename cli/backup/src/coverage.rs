@@ -27,6 +27,10 @@ const PUBLISH_INTERVAL: Duration = Duration::from_mins(5);
 /// How often a worker checks whether a schedule has changed or has ended a run.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The status reads only the remotes of schedules, so it cannot say that no backup exists.
+const NO_SCHEDULE: &str = "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.\n\
+                           `ika backup ls REMOTE` lists the backups that were made without a schedule.";
+
 /// Follows a change of the schedules. A failure is only a warning, because a worker repeats the update.
 pub(crate) async fn publish(call: &Invocation<'_>) -> Result<()> {
     if let Err(error) = Box::pin(backup::publish_coverage(call.cluster().await?)).await {
@@ -136,7 +140,7 @@ pub(crate) async fn show(call: &Invocation<'_>) -> Result<()> {
     let note = restore_note(&schedules, &restored, now_ms).unwrap_or_default();
     let text = || {
         if schedules.is_empty() {
-            return "No backup is scheduled; `ika backup schedule nightly REMOTE all` covers everything.".to_owned();
+            return NO_SCHEDULE.to_owned();
         }
         let source_row = |source: &Source| {
             let found = newest.get(source).or(restored.get(source));
