@@ -149,7 +149,14 @@ fn host_row(host: &Host, down: &BTreeSet<String>) -> [String; 7] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
     let limit = SILENT_AFTER_SECONDS + if status.reports_hourly { 3600 } else { 0 };
-    let note = if silence > limit { format!(" (no report for {} min)", silence / 60) } else { String::new() };
+    let mut osds = status.daemons.keys().filter(|name| name.starts_with("osd.")).peekable();
+    let note = if silence > limit {
+        format!(" (no report for {} min)", silence / 60)
+    } else if osds.peek().is_some() && osds.all(|name| down.contains(name)) {
+        " (all OSDs down)".to_owned()
+    } else {
+        String::new()
+    };
     let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
         (None, _) => format!("{name} (stopped)"),
         (Some(_), _) if down.contains(name) => format!("{name} (down)"),

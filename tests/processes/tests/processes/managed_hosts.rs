@@ -191,6 +191,9 @@ fn three_hosts_serve_without_any_one() -> Result<()> {
                 let marked = list.lines().filter(|line| line.contains("(down)")).map(|line| line.split(' ').next());
                 ensure!(marked.eq([Some(format!("h{lost}").as_str())]), "{list}");
                 ensure!(list.contains(&format!("osd.{lost} (down)")), "{list}");
+                let is_noted = |line: &&str| line.contains("(all OSDs down)") || line.contains("(no report for");
+                let noted = list.lines().filter(is_noted).map(|line| line.split(' ').next());
+                ensure!(noted.eq([Some(format!("h{lost}").as_str())]), "{list}");
                 Ok(())
             })
             .await?;
