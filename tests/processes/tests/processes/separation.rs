@@ -39,6 +39,10 @@ async fn two_rooms() -> Result<()> {
     const WITHIN: Duration = Duration::from_secs(90);
     let cluster = HostedCluster::start(5, 4).await?;
     let (client, hosts) = (cluster.connect().await?, cluster.hosts());
+    for (room, members) in [("east", "host0 host1"), ("west", "host2 host3")] {
+        let line = format!("osd crush move-hosts room={room} {members} --create-location");
+        client.command(&line, client::CommandArguments::new(), "").await.context(line)?;
+    }
     let recipe = include_str!("../../../../docs/operating/two-rooms.md");
     for line in recipe.lines().filter_map(|line| line.strip_prefix("ika ")) {
         client.command(line, client::CommandArguments::new(), "").await.context(line)?;
