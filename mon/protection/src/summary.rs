@@ -70,7 +70,7 @@ pub struct Summary {
 pub fn describe(survival: &Survival, topology: &Topology) -> String {
     match survival.first_key_value().filter(|_| !has_one_disk(topology)) {
         Some((level, finding @ Finding { verdict: Verdict::MayLoseData, cause, .. })) => {
-            format!("it does not survive the loss of {} ({cause})", lost_domain(*level, finding))
+            format!("it does not survive the loss of {} ({cause})", finding.describe_loss(*level))
         }
         Some((_, Finding { verdict: Verdict::Unknown, cause, .. })) => format!("its protection is unknown ({cause})"),
         _ => format!("it survives {}", list_findings(survival, topology, |cause| format!(" ({cause})"))),
@@ -86,10 +86,6 @@ fn has_one_disk(topology: &Topology) -> bool {
     topology.osds.values().map(|place| &place.disk).collect::<BTreeSet<_>>().len() == 1
 }
 
-fn lost_domain(level: Level, finding: &Finding) -> String {
-    finding.describe_domain(level).unwrap_or_else(|| format!("a {level}"))
-}
-
 fn list_findings(survival: &Survival, topology: &Topology, explain: fn(&str) -> String) -> String {
     if has_one_disk(topology) {
         return "nothing: all data is on one disk".to_owned();
@@ -101,7 +97,7 @@ fn list_findings(survival: &Survival, topology: &Topology, explain: fn(&str) -> 
         parts.push(format!("any 1 {}", serving.join(" or ")));
     }
     for (level, finding @ Finding { verdict, cause, .. }) in survival.iter().skip(serving.len()) {
-        let lost = lost_domain(*level, finding);
+        let lost = finding.describe_loss(*level);
         parts.push(match verdict {
             Verdict::MayLoseData => format!("not the loss of {lost}{}", explain(cause)),
             Verdict::Unknown => format!("unknown ({cause})"),

@@ -53,6 +53,11 @@ impl Finding {
             _ => format!("{level} {domain}"),
         })
     }
+
+    /// What is lost in this finding: the failure domain, or `a rack` if the verdict holds for every rack.
+    pub fn describe_loss(&self, level: Level) -> String {
+        self.describe_domain(level).unwrap_or_else(|| format!("a {level}"))
+    }
 }
 
 /// The findings for each level that the cluster has.
@@ -238,5 +243,15 @@ mod tests {
         let (mut tally, copies) = (Tally::default(), Copies::replicas(&osds, 2));
         tally.add(&copies, &copies, &topology, &[Level::Disk]);
         assert_eq!(tally.harmed, [((Level::Disk, Verdict::LosesNothing, Some("ssd".to_owned())), 1)].into());
+    }
+
+    #[test]
+    fn a_loss_is_that_of_a_named_domain_of_the_hosts_outside_all_domains_or_of_any_domain() {
+        let describe = |domain: Option<&str>| {
+            Finding { domain: domain.map(str::to_owned), ..Finding::SAFE }.describe_loss(Level::Room)
+        };
+        assert_eq!(describe(Some("east")), "room east");
+        assert_eq!(describe(Some(NO_BUCKET)), "the hosts that are in no room");
+        assert_eq!(describe(None), "a room");
     }
 }

@@ -333,8 +333,7 @@ pub(crate) fn pool_shortfalls(
         is_known &= found.is_some_and(|(finding, _)| finding.verdict != Verdict::Unknown);
         shortfalls.extend(unfit_settings(view, pool, level).or_else(|| match found? {
             (finding, _) if finding.verdict == Verdict::MayLoseData => {
-                let lost = finding.describe_domain(level).unwrap_or_else(|| format!("a {level}"));
-                Some(format!("without {lost}, {}", finding.cause))
+                Some(format!("without {}, {}", finding.describe_loss(level), finding.cause))
             }
             (_, 0) => None,
             (_, moving) => Some(format!("{moving} PGs of pool '{}' are still being copied", pool.name)),
