@@ -148,15 +148,7 @@ fn run_agent(data: &Path) -> Result<()> {
 fn host_row(host: &Host, down: &BTreeSet<String>) -> [String; 7] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;
-    let limit = SILENT_AFTER_SECONDS + if status.reports_hourly { 3600 } else { 0 };
-    let mut osds = status.daemons.keys().filter(|name| name.starts_with("osd.")).peekable();
-    let note = if silence > limit {
-        format!(" (no report for {} min)", silence / 60)
-    } else if osds.peek().is_some() && osds.all(|name| down.contains(name)) {
-        " (all OSDs down)".to_owned()
-    } else {
-        String::new()
-    };
+    let note = state_note(silence, status.reports_hourly, status.daemons.keys(), down);
     let daemons = status.daemons.iter().map(|(name, daemon)| match (daemon.pid, daemon.outdated) {
         (None, _) => format!("{name} (stopped)"),
         (Some(_), _) if down.contains(name) => format!("{name} (down)"),
@@ -169,6 +161,23 @@ fn host_row(host: &Host, down: &BTreeSet<String>) -> [String; 7] {
     let roles = &host.allowed_roles;
     let allowed = if roles.contains(&HostRole::Mon) { "all".to_owned() } else { HostRole::list(roles) };
     [host.name.clone(), address, state, status.version.clone(), memory, allowed, daemons.collect::<Vec<_>>().join(", ")]
+}
+
+/// What follows the state of a host that seems to be dead. The map shows that earlier than the missing reports do.
+fn state_note<'a>(
+    silent_seconds: u64,
+    reports_hourly: bool,
+    daemons: impl Iterator<Item = &'a String>,
+    down: &BTreeSet<String>,
+) -> String {
+    let mut osds = daemons.filter(|name| name.starts_with("osd.")).peekable();
+    if silent_seconds > SILENT_AFTER_SECONDS + if reports_hourly { 3600 } else { 0 } {
+        format!(" (no report for {} min)", silent_seconds / 60)
+    } else if osds.peek().is_some() && osds.all(|name| down.contains(name)) {
+        " (all OSDs down)".to_owned()
+    } else {
+        String::new()
+    }
 }
 
 /// Runs `ika device`.
@@ -286,4 +295,21 @@ pub fn reported(options: &Connection, work: impl AsyncFnOnce(Console, Progress<'
 
 fn table<const COLUMNS: usize>(header: [&str; COLUMNS], rows: impl Iterator<Item = [String; COLUMNS]>) -> String {
     figures::table(&header.map(|title| (title, Side::Left)), rows.map(Vec::from))
+}
+
+#[cfg(test)]
+#[test]
+fn a_host_has_a_note_if_it_is_silent_or_all_its_osds_are_down() {
+    let names = |list: &str| list.split(' ').map(str::to_owned).collect::<BTreeSet<_>>();
+    for (silent_seconds, reports_hourly, daemons, expected) in [
+        (10, false, "mon.a osd.0 osd.1", " (all OSDs down)"),
+        (10, false, "osd.1 osd.2", ""),
+        (10, false, "mon.a", ""),
+        (180, false, "osd.0", " (no report for 3 min)"),
+        (180, true, "osd.2", ""),
+        (3780, true, "osd.2", " (no report for 63 min)"),
+    ] {
+        let note = state_note(silent_seconds, reports_hourly, names(daemons).iter(), &names("osd.0 osd.1"));
+        assert_eq!(note, expected, "{daemons} after {silent_seconds} s");
+    }
 }

@@ -408,6 +408,7 @@ def server():
     ika("remote add safe repository --passphrase-file passphrase")
     refused("backup create safe all cluster", 2, "must be the only one")
     assert "backup" not in ask("status")
+    assert "`ika backup ls REMOTE` lists" in ika("backup status")
     export = ask("nfs export info nas /ada")
     assert "worker" not in ika("backup schedule nightly safe all --verify-within 1d")
     job_until("nightly", "has run", lambda job: job["successes"])
