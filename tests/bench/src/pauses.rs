@@ -103,7 +103,7 @@ async fn strike(stage: &mut Stage, meter: &mut PauseMeter, blow: Blow, number: u
     meter.pause(PAUSE_MAX).await.context("before the blow")?;
     meter.reset();
     match (&mut *stage, blow) {
-        (Stage::Machine(cluster), Blow::Frozen) => cluster.freeze(&osd)?,
+        (Stage::Machine(cluster), Blow::Frozen) => cluster.freeze(&osd).await?,
         (Stage::Machine(cluster), Blow::Stopped) => cluster.stop(&osd).await?,
         (Stage::Machine(cluster), _) => cluster.kill(&osd).await?,
         (Stage::Hosts(cluster), Blow::Silent) => cluster.hosts().cut_off(number)?,

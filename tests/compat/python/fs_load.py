@@ -16,6 +16,7 @@ import random
 import select
 import signal
 import sys
+import time
 from pathlib import Path
 
 
@@ -62,6 +63,10 @@ def freeze(directory, other, process):
     os.fsync(fd)
     os.pwrite(fd, b"buffered", 6)
     os.kill(process, signal.SIGSTOP)
+    # The other threads run until the main thread has taken the signal. They would flush the file when the MDS asks, and
+    # a client that can no longer write needs no fence.
+    while "\nState:\tT" not in Path(f"/proc/{process}/status").read_text():
+        time.sleep(0.01)
     try:
         with open(other / "file", "r+b", buffering=0) as file:
             fcntl.lockf(file, fcntl.LOCK_EX)

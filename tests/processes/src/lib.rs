@@ -5,6 +5,7 @@
 //! know: what any single test does to the processes.
 
 mod evidence;
+mod freezing;
 mod hosted_cluster;
 mod hosts;
 mod load;
@@ -16,6 +17,7 @@ mod test_cluster;
 mod wait;
 
 pub use evidence::temporary_folder;
+pub use freezing::freeze;
 pub use hosted_cluster::HostedCluster;
 pub use hosts::{Hosts, OwnNetwork, again_in_own_network, test_in_own_network};
 pub use load::{Load, LoadReport};

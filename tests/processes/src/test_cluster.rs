@@ -13,7 +13,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{eventually, evidence, temporary_folder};
+use crate::{eventually, evidence, freeze, temporary_folder};
 
 /// Names another binary for the tests to run, by its whole path: a release, for one.
 const PROGRAM_VARIABLE: &str = "IKA_PROGRAM";
@@ -192,18 +192,18 @@ impl TestCluster {
     }
 
     /// Makes a daemon stand still, sockets and all, as a hung host would.
-    pub fn freeze(&self, daemon: &str) -> Result<()> {
-        self.signal(daemon, Signal::SIGSTOP)
+    pub async fn freeze(&self, daemon: &str) -> Result<()> {
+        freeze(self.process(daemon)?.pid).await
     }
 
     /// Lets a frozen daemon go on.
     pub fn thaw(&self, daemon: &str) -> Result<()> {
-        self.signal(daemon, Signal::SIGCONT)
+        self.process(daemon)?.signal(Signal::SIGCONT)
     }
 
-    fn signal(&self, daemon: &str, signal: Signal) -> Result<()> {
+    fn process(&self, daemon: &str) -> Result<RunningProcess> {
         let process = RunningProcess::find(&self.path().join("run").join(daemon))?;
-        process.with_context(|| format!("{daemon} does not run"))?.signal(signal)
+        process.with_context(|| format!("{daemon} does not run"))
     }
 
     /// Gives an OSD that does not run a new, empty device.

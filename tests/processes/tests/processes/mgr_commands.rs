@@ -152,7 +152,7 @@ async fn tell_and_top_reach_every_daemon_across_a_failover() -> Result<()> {
         String::from_utf8(cluster.ika(&["tell", "osd.1", "dance"])?.stderr)?.contains("osd.1: unknown admin command")
     );
     ensure!(cluster.ika(&["tell", "osd.9", "version"])?.status.code() == Some(3));
-    cluster.freeze("osd.2")?;
+    cluster.freeze("osd.2").await?;
     let all = cluster.ika_json(&["tell", "osd.*", "version"])?;
     cluster.thaw("osd.2")?;
     ensure!(all["osd.0"]["version"].is_string() && all["osd.2"]["version"].is_null(), "{all}");

@@ -31,7 +31,7 @@ async fn daemons_answer_while_the_monitors_are_away() -> Result<()> {
     let acting = found["acting"].as_array().context("it has members")?;
     let member = acting.iter().filter_map(Value::as_u64).map(|osd| format!("osd.{osd}")).find(|osd| *osd != primary);
     let member = member.context("it has more than one")?;
-    cluster.freeze(&member)?;
+    cluster.freeze(&member).await?;
     let object = pool.object("asked-for");
     let writing = tokio::spawn(async move { object.write_full("more bytes").await });
     // The others, the primary's own store among them, answer after moments.

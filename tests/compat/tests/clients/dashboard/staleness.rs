@@ -71,7 +71,7 @@ async fn the_pages_of_an_s3_user_are_marked_as_stale() -> Result<()> {
     is_stale(&browser, "cannot reach the cluster").await?;
     cluster.start_daemon("mon.a")?;
     is_current(&browser).await?;
-    cluster.freeze("mgr.x")?;
+    cluster.freeze("mgr.x").await?;
     is_stale(&browser, "cannot reach the manager").await?;
     cluster.thaw("mgr.x")?;
     is_current(&browser).await?;

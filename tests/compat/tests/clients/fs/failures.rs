@@ -69,7 +69,7 @@ async fn programs_see_no_error_when_the_mds_and_osds_are_killed() -> Result<()> 
     cluster.start_daemon("osd.1")?;
     // A frozen MDS is fenced, and is a standby when it resumes.
     let _restarted = site.mds("a")?;
-    standby.signal(Signal::SIGSTOP)?;
+    standby.freeze().await?;
     load.advance()?;
     standby.signal(Signal::SIGCONT)?;
     wait_until("mds.b is a standby", || Ok(site.json("mds stat")?["fsmap"]["up:standby"] == 1)).await?;

@@ -54,6 +54,10 @@ impl Process {
         Ok(kill(Pid::from_raw(self.0.id().cast_signed()), signal)?)
     }
 
+    pub async fn freeze(&self) -> Result<()> {
+        tests_daemons::freeze(self.0.id().cast_signed()).await
+    }
+
     /// Sends SIGTERM and expects success.
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::SIGTERM)?;

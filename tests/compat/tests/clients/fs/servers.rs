@@ -253,7 +253,7 @@ async fn the_kernel_keeps_its_data_and_its_lock_through_a_failover() -> Result<(
         check("probe")?;
 
         let ganesha = fs::read_to_string(format!("/proc/{0}/task/{0}/children", first.0.id()))?;
-        first.signal(Signal::SIGSTOP)?;
+        first.freeze().await?;
         kill(Pid::from_raw(ganesha.trim().parse()?), Signal::SIGKILL)?;
         drop(first);
         check("probe").context("without an active server")?;
