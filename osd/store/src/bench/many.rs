@@ -84,7 +84,9 @@ fn measure(settings: &BenchSettings, objects: u64, folder: &Path) -> Result<Many
         StoreRead::Meta { object: object(random.below(objects)) }
     })?;
     let rate = |driven: &Driven| driven.latencies.len() as f64 / driven.time.as_secs_f64();
-    let [after_reading, memory_bytes_most] = memory_bytes()?;
+    let [after_reading, kernel_peak] = memory_bytes()?;
+    // The kernel's peak is approximate, and can be less than an earlier sample.
+    let memory_bytes_most = kernel_peak.max(after_making);
     let measured = ManyObjects {
         objects,
         made_per_second: rate(&made),
