@@ -13,7 +13,7 @@ use super::{
     Arguments, CommandAnswer, Draft, View, answer_status, answer_value, output::short_list, reply, table::DRY_RUN,
 };
 use crate::{
-    health::goal::shortfalls,
+    health::goal::{is_reached, shortfalls},
     model::draft::preview,
     planning::{
         movement,
@@ -40,6 +40,9 @@ struct Report<'a> {
     /// With only two failure domains of the goal's level: the replicas that a write has while one domain is down.
     #[serde(skip_serializing_if = "Option::is_none")]
     replicas_during_outage: Option<u32>,
+    /// Whether nothing is missing but a higher goal.
+    #[serde(skip)]
+    is_reached: bool,
     #[serde(skip)]
     down: &'a [String],
     pools: BTreeMap<&'a str, PoolReport<'a>>,
@@ -99,6 +102,7 @@ impl Report<'_> {
             (true, _) if is_unknown => "being assessed".to_owned(),
             (true, Some((level, _))) => format!("met, but it does not cover the loss of a {level}"),
             (true, None) => "met".to_owned(),
+            (false, _) if self.is_reached => "TOO LOW".to_owned(),
             (false, _) => "NOT MET".to_owned(),
         };
         let mut lines = vec![format!("survives: {survives}"), format!("goal:     {goal} ({origin}), {state}")];
@@ -151,6 +155,7 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         goal_stated: record.stated,
         missing: shortfalls(view, &record, &hardware),
         replicas_during_outage: replicas_during_outage(view, &record)?,
+        is_reached: is_reached(view, &record, &hardware),
         down: &hardware.down,
         pools: pools.collect(),
     };
@@ -218,8 +223,13 @@ pub(super) fn set(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -> 
     if view.pg_count() <= movement::GROUPS_MAX {
         let topology = hardware.expected.as_ref().unwrap_or(&hardware.topology);
         let [survival, strict] = outlook(&*preview(draft.map())?, topology);
-        let daemons = if hardware.expected.is_some() { " and the new hosts' daemons running" } else { "" };
-        lines.push(format!("with all data in place{daemons}, {}", describe(&survival, topology)));
+        let daemons = if hardware.expected.is_some() { " and with the new hosts' daemons running" } else { "" };
+        let when = if Record::planned(view.state, draft)?.awaits_move {
+            "without that move"
+        } else {
+            "with all data in place"
+        };
+        lines.push(format!("{when}{daemons}, {}", describe(&survival, topology)));
         lines.push(describe_maintenance(&strict));
     }
     if !arguments.is_confirmed(DRY_RUN.name) && stated.unwrap_or(hardware.allowed) > Goal::None {

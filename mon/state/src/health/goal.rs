@@ -23,6 +23,11 @@ pub(crate) fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) 
     unfinished_move(view, record).into_iter().chain(missing).chain(exposed_levels(view, record)).collect()
 }
 
+/// Whether the cluster has reached its goal, even if that goal does not cover all failure domains.
+pub(crate) fn is_reached(view: &View<'_>, record: &Record, hardware: &Hardware) -> bool {
+    unfinished_move(view, record).is_none() && missing_copies(view, record, hardware).is_empty()
+}
+
 /// The levels above the host at which one domain can hold all replicas of a PG. The automatic goal never moves data
 /// for such a level, so the operator must choose. This follows from the rules, and needs no statistics.
 fn exposed_levels(view: &View<'_>, record: &Record) -> Vec<String> {
@@ -51,12 +56,38 @@ fn exposed_levels(view: &View<'_>, record: &Record) -> Vec<String> {
 
 fn unfinished_move(view: &View<'_>, record: &Record) -> Option<String> {
     planner::moving_pools(view.map).next()?;
+    let command = setting_command(view, record);
+    Some(format!("the S3 data has not finished moving; unless `ika job ls` shows that move, repeat `{command}`"))
+}
+
+/// The command that sets the present goal again. Without `--erasure`, it would move the S3 data back to replicas.
+fn setting_command(view: &View<'_>, record: &Record) -> String {
     let goal = if record.stated { record.goal.to_string() } else { "auto".to_owned() };
     let has_target = view.map.pools.values().any(|pool| Stage::of(pool).is_some_and(Stage::is_target));
-    let option = if has_target { " --erasure" } else { "" };
-    Some(format!(
-        "the S3 data has not finished moving; unless `ika job ls` shows that move, repeat `ika protection set {goal}{option}`"
-    ))
+    format!("ika protection set {goal}{}", if has_target { " --erasure" } else { "" })
+}
+
+/// The move that `protection set` could not make yet, while a pool stops serving without it. Three replicas in two rooms
+/// lose no data with either room, so the verdicts alone would count the goal as met.
+fn awaited_move(view: &View<'_>, record: &Record, level: Level) -> Option<String> {
+    if !record.awaits_move {
+        return None;
+    }
+    let (map, mut seen) = (view.map.map(), BTreeSet::new());
+    let domains = failure_domain::domains(map, level.name());
+    let mut pools = map.pools.values().filter(|pool| failure_domain::is_managed(view, pool));
+    pools.find(|pool| {
+        let spare = pool.size.saturating_sub(pool.min_size) as usize;
+        let can_stop = |spread: Spread| domains.iter().any(|osds| spread.most_on(osds) > spare);
+        seen.insert((pool.crush_rule, pool.size, spare)) && Spread::of(map, pool).is_some_and(can_stop)
+    })?;
+    let command = setting_command(view, record);
+    let next = match planner::obstacle_to_layout(view, level) {
+        Some(obstacle) => obstacle,
+        None if domains.len() > 2 => format!("they move once all PGs are active and complete, or now with `{command}`"),
+        None => format!("unless a third {level} is to come, repeat `{command}`"),
+    };
+    Some(format!("the pools have not moved to separate {level}s; {next}"))
 }
 
 fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
@@ -66,6 +97,7 @@ fn missing_copies(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<
         return vec![format!("no OSD is in a {level}; {}", planner::advise_location(view.map, level))];
     }
     let (mut shortfalls, _) = pool_shortfalls(view, record, view.memory.assessor.pools(view, topology));
+    shortfalls.extend(awaited_move(view, record, level));
     if shortfalls.is_empty() && !record.reached {
         shortfalls.push("waiting for PG statistics that confirm the copies".to_owned());
     }

@@ -417,7 +417,11 @@ fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
     }
     fleet.run("config set global osd_pool_default_size 2");
     let reply = fleet.run("protection set room");
-    assert!(reply.contains("repeat this command then, because the pools do not move to two rooms"), "{reply}");
+    assert!(reply.contains("they do not move to two rooms by themselves"), "{reply}");
+    assert!(reply.contains("\nwithout that move") && !reply.contains("with all data in place"), "{reply}");
+    fleet.assert_detail("PROTECTION_UNMET", "have not moved to separate rooms; that needs osd_pool_default_size 3");
+    fleet.run("config-key set host-planner/reduced_pool_size 2");
+    assert!(fleet.run("protection set room").contains("ika has not added the third replica yet"));
     fleet.run("config set global osd_pool_default_size 3");
     fleet.run("protection set room");
     assert_eq!(fleet.layout("p"), "4 2 replicated_two_rooms");
@@ -431,6 +435,35 @@ fn the_goal_room_spreads_the_replicas_over_two_or_three_rooms() {
     assert_eq!(fleet.layout("p"), "3 2 replicated_room");
     fleet.run("protection set host");
     assert_eq!(fleet.layout("p"), "3 2 replicated_rule");
+}
+
+#[test]
+fn a_goal_that_is_reached_but_leaves_a_level_exposed_is_too_low() {
+    let mut fleet = three_hosts();
+    fleet.add_host("d", &[1], 100 * GIB);
+    fleet.run("osd crush move-hosts rack=r0 a b c --create-location");
+    fleet.run("osd crush move-hosts rack=r1 d --create-location");
+    (0..2).for_each(|_| fleet.settle());
+    let report = fleet.run("protection");
+    assert!(report.contains("host (automatic), TOO LOW"), "{report}");
+}
+
+#[test]
+fn the_goal_room_is_not_met_until_the_pools_have_moved_to_two_rooms() {
+    let mut fleet = three_hosts();
+    fleet.add_host("d", &[1], 100 * GIB);
+    fleet.run("osd pool set p pg_autoscale_mode off");
+    fleet.run("protection set room");
+    fleet.run("osd crush move-hosts room=east a b --create-location");
+    fleet.run("osd crush move-hosts room=west c d --create-location");
+    (0..6).for_each(|_| fleet.settle());
+    assert_eq!(fleet.json("protection")["pools"]["p"]["levels"]["room"]["verdict"], "loses_nothing");
+    fleet.assert_detail("PROTECTION_UNMET", "unless a third room is to come, repeat `ika protection set room`");
+
+    fleet.run("protection set room");
+    fleet.settle();
+    assert_eq!(fleet.layout("p"), "4 2 replicated_two_rooms");
+    assert!(!fleet.missing().contains("have not moved"), "{}", fleet.missing());
 }
 
 #[test]
@@ -451,6 +484,7 @@ fn the_goal_room_is_carried_out_once_three_rooms_are_whole_and_then_left_to_the_
     fleet.report(PgStateFlags::DEGRADED, &[0, 1], 1);
     fleet.unclean[0].state = PgStateFlags::PEERING;
     assert_eq!(after(&mut fleet, &["osd crush move b room=north root=default"]), "3 2 replicated_rule");
+    fleet.assert_detail("PROTECTION_UNMET", "have not moved to separate rooms; they move once");
     fleet.unclean.clear();
     assert_eq!(after(&mut fleet, &[]), "3 2 replicated_room");
     assert_eq!(after(&mut fleet, &["osd pool set p crush_rule replicated_rule"]), "3 2 replicated_rule");

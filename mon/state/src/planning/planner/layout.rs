@@ -8,6 +8,7 @@ use map::{Change, ClusterMap, Pool};
 use protection::{FULL_SIZE, Goal, Level};
 use types::{OsdId, Release, Result};
 
+use super::is_default_size_reduced;
 use crate::{
     model::{
         draft::Draft,
@@ -57,10 +58,10 @@ impl Layout {
         let map = view.map.map();
         let layout = Self::of_hierarchy(map, level)?;
         if view.settings.pool_default_size() != FULL_SIZE {
-            return Err(format!(
-                "that needs osd_pool_default_size {FULL_SIZE}, which a cluster that began with fewer OSDs gets once \
-                 the new replicas are complete"
-            ));
+            return Err(match is_default_size_reduced(view) {
+                true => "the cluster began with fewer OSDs, and ika has not added the third replica yet".to_owned(),
+                false => format!("that needs osd_pool_default_size {FULL_SIZE}"),
+            });
         }
         if !view.knows_pool_sizes() {
             return Err("the sizes of the pools are not known yet".to_owned());
@@ -77,7 +78,7 @@ impl Layout {
     /// What happens once the obstacle that [`Self::choose`] has named is gone. See [`plan_awaited_move`].
     pub fn describe_awaited_move(map: &ClusterMap, level: Level) -> String {
         if Self::of_hierarchy(map, level).is_ok_and(|layout| layout.is_stretch) {
-            format!("repeat this command then, because the pools do not move to two {level}s by themselves")
+            format!("they do not move to two {level}s by themselves; `ika protection` says when to repeat this command")
         } else {
             format!("they move to three {level}s as soon as they can; for two {level}s, repeat this command then")
         }

@@ -269,6 +269,8 @@ fn the_automatic_goal_is_not_met_while_one_rack_can_hold_all_replicas() {
     fleet.settle();
     assert_eq!(fleet.json("protection")["levels"]["rack"]["verdict"], "may_lose_data");
     assert_eq!(fleet.layout("p"), "3 2 replicated_rule");
+    let report = fleet.run("protection");
+    assert!(report.contains("(automatic), NOT MET"), "the monitors share a host: {report}");
 
     fleet.run("osd crush move-hosts rack=r1 h2");
     assert!(!fleet.missing().contains("rack"), "two hosts cannot hold three replicas");
