@@ -103,23 +103,21 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
             next: health::symptoms::down_advice(view, osd),
         });
     } else {
-        let says = if state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0 {
-            format!(
-                "osd.{osd} has been down since epoch {}: its process on host {} has exited",
-                state.down_at, state.host
-            )
-        } else {
-            format!(
-                "osd.{osd} has been down since epoch {}: it is not responding on host {}",
-                state.down_at, state.host
-            )
+        let host = &state.host;
+        let has_exited = state.dead_epoch >= state.down_at && state.dead_epoch.0 > 0;
+        let cause = match has_exited {
+            true => format!("its process on host {host} has exited"),
+            false => format!("it is not responding on host {host}"),
         };
-        let evidence = log_of(view, &format!("osd.{osd}"));
-        findings.push(Finding {
-            says,
-            evidence,
-            next: format!("check the OSD's log on host {} and start the OSD", state.host),
-        });
+        let next = match has_exited || map.osds.values().any(|other| other.up && other.host == *host) {
+            true => format!("check the OSD's log on host {host} and start the OSD"),
+            false => format!(
+                "check the power and network of host {host}, and the OSD's log; if the host is gone for good, join a \
+                 replacement, and run `ika host rm {host} --drain`"
+            ),
+        };
+        let says = format!("osd.{osd} has been down since epoch {}: {cause}", state.down_at);
+        findings.push(Finding { says, evidence: log_of(view, &format!("osd.{osd}")), next });
     }
     let drain_step = crate::planning::drain::describe(view).remove(&osd);
     match (state.is_in(), state.weight_before_out) {

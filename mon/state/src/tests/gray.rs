@@ -198,6 +198,14 @@ fn one_reporter_suffices_if_the_osd_reports_its_own_hung_device() {
 }
 
 #[test]
+fn the_advice_for_an_osd_of_a_silent_host_includes_its_replacement() {
+    let mut cluster = Cluster::new();
+    cluster.fail(3);
+    let why = cluster.ask("why osd 3");
+    assert!(why.contains("it is not responding on host h3") && why.contains("`ika host rm h3 --drain`"), "{why}");
+}
+
+#[test]
 fn the_hold_down_grows_and_ends_with_a_restart_or_a_quiet_time() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.flap(3, 5), [0, 0, 15, 30, 60]);
