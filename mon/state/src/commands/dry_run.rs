@@ -5,7 +5,7 @@
 
 use map::{ClusterMap, Movement, Volume};
 use serde_json::{Value, json};
-use types::{Error, Result};
+use types::{Error, Result, format_size};
 
 use super::{CommandAnswer, Draft, View, answer_json};
 use crate::{
@@ -68,11 +68,16 @@ fn movement_json(view: &View<'_>, found: &Movement, homeless: u64) -> Value {
 }
 
 fn sentence(found: &Movement, homeless: u64) -> String {
+    let Movement { moved, pgs_moved, lower_bound, .. } = found;
     let mut text = format!(
-        "dry run, nothing was changed: {} replicas of {} PGs ({} bytes) would move; an even distribution requires moving \
-         at least {} replicas ({} bytes)",
-        found.moved.copies, found.pgs_moved, found.moved.bytes, found.lower_bound.copies, found.lower_bound.bytes
+        "dry run, nothing was changed: {} replicas of {pgs_moved} PGs ({}) would move",
+        moved.copies,
+        format_size(moved.bytes)
     );
+    if lower_bound.copies > 0 {
+        let (copies, size) = (lower_bound.copies, format_size(lower_bound.bytes));
+        text += &format!("; an even distribution requires moving at least {copies} replicas ({size})");
+    }
     if homeless > 0 {
         text += &format!("; {homeless} replicas would have no OSD");
     }
