@@ -9,11 +9,12 @@ use std::{
 use anyhow::{Result, bail};
 use cli::{Connection, Console};
 use cli_text::figures::{self, Side};
-use client::{Cluster, Config};
+use client::{Cluster, CommandArguments, Config};
 use local::{
     Progress,
     hosts::{self, Host, HostRole},
 };
+use replies::mon::QuorumStatus;
 use serde_json::json;
 use types::Error;
 
@@ -110,8 +111,7 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
                 let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "ALLOWED", "DAEMONS"];
-                let map = cluster.map();
-                let down = map.osds.iter().filter(|(_, osd)| !osd.up).map(|(id, _)| format!("osd.{id}")).collect();
+                let down = down_daemons(cluster).await?;
                 let rows = || table(header, hosts.iter().map(|host| host_row(host, &down)));
                 return Ok(console.show(rows, || json!(hosts))?);
             }
@@ -144,7 +144,16 @@ fn run_agent(data: &Path) -> Result<()> {
     })
 }
 
-/// A dead host reports nothing, so its last report is corrected by the names of the OSDs that the map has `down`.
+/// The names of the OSDs that the map has down, and of the monitors that are out of the quorum.
+async fn down_daemons(cluster: &Cluster) -> Result<BTreeSet<String>> {
+    let status: QuorumStatus = cluster.command_as("quorum_status", CommandArguments::new()).await?;
+    let monitors = status.monmap.mons.iter().filter(|monitor| !status.quorum_names.contains(&monitor.name));
+    let map = cluster.map();
+    let osds = map.osds.iter().filter(|(_, osd)| !osd.up).map(|(id, _)| format!("osd.{id}"));
+    Ok(monitors.map(|monitor| format!("mon.{}", monitor.name)).chain(osds).collect())
+}
+
+/// A dead host reports nothing, so its last report is corrected by the names of the daemons that are `down`.
 fn host_row(host: &Host, down: &BTreeSet<String>) -> [String; 7] {
     let status = &host.status;
     let silence = telemetry::clock::wall_clock_milliseconds().saturating_sub(status.reported_ms) / 1000;

@@ -185,12 +185,14 @@ fn three_hosts_serve_without_any_one() -> Result<()> {
             .await?;
             let dashboard = || fleet.serves_dashboard(others[0]).or_else(|_| fleet.serves_dashboard(others[1]));
             eventually("the dashboard is available", dashboard).await?;
-            eventually("`host ls` marks only the OSD of the lost host", || {
+            eventually("`host ls` marks only the OSD and the monitor of the lost host", || {
                 let mut list = Command::new(fleet.program());
                 let list = stdout(list.args(["host", "ls"]).env("IKA_CONFIG", fleet.config(others[0])).output()?)?;
                 let marked = list.lines().filter(|line| line.contains("(down)")).map(|line| line.split(' ').next());
                 ensure!(marked.eq([Some(format!("h{lost}").as_str())]), "{list}");
                 ensure!(list.contains(&format!("osd.{lost} (down)")), "{list}");
+                let is_down_monitor = |daemon: &str| daemon.contains("mon.") && daemon.ends_with("(down)");
+                ensure!(list.split([',', '\n']).filter(|daemon| is_down_monitor(daemon)).count() == 1, "{list}");
                 let is_noted = |line: &&str| line.contains("(all OSDs down)") || line.contains("(no report for");
                 let noted = list.lines().filter(is_noted).map(|line| line.split(' ').next());
                 ensure!(noted.eq([Some(format!("h{lost}").as_str())]), "{list}");
