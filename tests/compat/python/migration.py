@@ -185,7 +185,8 @@ def cut_over(migrate, old, new, buckets, with_acls=False):
     change(old, *buckets)
     # An object that a client stores here is neither removed nor taken for a copy.
     new.put_object(Bucket=plain, Key="ours", Body=b"ours")
-    assert "--accept-omissions" in migrate("--cut-over", ok=False)
+    refusal = migrate("--cut-over", ok=False)
+    assert "--accept-omissions" in refusal, refusal
     assert status(new.get_bucket_lifecycle_configuration, Bucket=plain) == 404
     last = migrate("--cut-over", "--accept-omissions", "--verify")
     assert last["copied"] == 0 and last["verified"] > 10, last
