@@ -16,7 +16,7 @@ use local::{
 };
 use replies::mon::QuorumStatus;
 use serde_json::json;
-use types::Error;
+use types::{Error, ErrorKind};
 
 use crate::{
     arguments::{
@@ -146,11 +146,18 @@ fn run_agent(data: &Path) -> Result<()> {
 
 /// The names of the OSDs that the map has down, and of the monitors that are out of the quorum.
 async fn down_daemons(cluster: &Cluster) -> Result<BTreeSet<String>> {
-    let status: QuorumStatus = cluster.command_as("quorum_status", CommandArguments::new()).await?;
-    let monitors = status.monmap.mons.iter().filter(|monitor| !status.quorum_names.contains(&monitor.name));
+    let mut monitors = Vec::new();
+    match cluster.command_as("quorum_status", CommandArguments::new()).await {
+        Ok(QuorumStatus { monmap, quorum_names, .. }) => {
+            monitors.extend(monmap.mons.into_iter().filter(|monitor| !quorum_names.contains(&monitor.name)));
+        }
+        // A key that may read only the hosts' records can still list the hosts.
+        Err(error) if error.kind == ErrorKind::Denied => say(&format!("cannot check the monitors: {error}")),
+        Err(error) => return Err(error.into()),
+    }
     let map = cluster.map();
     let osds = map.osds.iter().filter(|(_, osd)| !osd.up).map(|(id, _)| format!("osd.{id}"));
-    Ok(monitors.map(|monitor| format!("mon.{}", monitor.name)).chain(osds).collect())
+    Ok(monitors.iter().map(|monitor| format!("mon.{}", monitor.name)).chain(osds).collect())
 }
 
 /// A dead host reports nothing, so its last report is corrected by the names of the daemons that are `down`.
