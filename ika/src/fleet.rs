@@ -110,10 +110,12 @@ pub fn host(arguments: &fleet::Host) -> ExitCode {
             }
             HostVerb::Ls => {
                 let hosts = hosts::list_hosts(cluster).await?;
+                if console.format.is_json() {
+                    return Ok(console.json(&json!(hosts))?);
+                }
                 let header = ["HOST", "ADDRESS", "STATE", "VERSION", "MEMORY", "ALLOWED", "DAEMONS"];
                 let down = down_daemons(cluster).await?;
-                let rows = || table(header, hosts.iter().map(|host| host_row(host, &down)));
-                return Ok(console.show(rows, || json!(hosts))?);
+                return Ok(console.data(&table(header, hosts.iter().map(|host| host_row(host, &down))))?);
             }
             HostVerb::Run { .. } | HostVerb::Exec { .. } | HostVerb::SetAddress(_) | HostVerb::Options(_) => {
                 unreachable!("these commands need no connection")

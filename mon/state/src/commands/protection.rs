@@ -13,7 +13,7 @@ use super::{
     Arguments, CommandAnswer, Draft, View, answer_status, answer_value, output::short_list, reply, table::DRY_RUN,
 };
 use crate::{
-    health::goal::{is_reached, shortfalls},
+    health::goal::{Shortfalls, shortfalls},
     model::draft::preview,
     planning::{
         movement,
@@ -68,18 +68,19 @@ fn is_emptied(view: &View<'_>, id: PoolId) -> bool {
     })
 }
 
-fn summarize(view: &View<'_>, record: &Record, hardware: &Hardware) -> Summary {
+fn summarize(view: &View<'_>, record: &Record, hardware: &Hardware, shortfalls: &Shortfalls) -> Summary {
     let topology = &hardware.topology;
     let assessed = view.memory.assessor.pools(view, topology);
     let in_use = assessed.map(|pools| pools.iter().filter(|(id, _)| !is_emptied(view, **id)).map(|(_, pool)| pool));
     let levels = assess(in_use.map(Iterator::collect), topology);
-    let goal_met = shortfalls(view, record, hardware).is_empty();
+    let goal_met = shortfalls.lines.is_empty();
     Summary { survives: describe_briefly(&levels, topology), levels, goal: record.goal, goal_met }
 }
 
 /// The key `protection` of `status`.
 pub(crate) fn summary(view: &View<'_>) -> Result<Summary> {
-    Ok(summarize(view, &Record::of(view.state)?, &*hardware(view)?))
+    let (record, hardware) = (Record::of(view.state)?, hardware(view)?);
+    Ok(summarize(view, &record, &hardware, &shortfalls(view, &record, &hardware)))
 }
 
 fn words(verdict: Verdict) -> &'static str {
@@ -150,12 +151,13 @@ pub(super) fn show(view: &View<'_>, _: &Arguments) -> Result<CommandAnswer> {
         let is_retired = Stage::of(pool) == Some(Stage::Retired);
         (pool.name.as_str(), PoolReport { covered: record.covers(view, pool), is_retired, levels })
     });
+    let shortfalls = shortfalls(view, &record, &hardware);
     let report = Report {
-        summary: summarize(view, &record, &hardware),
+        summary: summarize(view, &record, &hardware, &shortfalls),
         goal_stated: record.stated,
-        missing: shortfalls(view, &record, &hardware),
+        missing: shortfalls.lines,
         replicas_during_outage: replicas_during_outage(view, &record)?,
-        is_reached: is_reached(view, &record, &hardware),
+        is_reached: shortfalls.is_reached,
         down: &hardware.down,
         pools: pools.collect(),
     };

@@ -1,9 +1,10 @@
 //! The health check that compares what the cluster survives with the protection goal.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
+use map::{ClusterMap, Pool};
 use protection::{Goal, Level, Stage, Verdict};
-use types::{Release, Result};
+use types::{OsdId, Release, Result};
 
 use super::Problem;
 use crate::{
@@ -18,14 +19,33 @@ use crate::{
 };
 
 /// Everything that keeps the cluster from its goal.
-pub(crate) fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Vec<String> {
-    let missing = missing_copies(view, record, hardware);
-    unfinished_move(view, record).into_iter().chain(missing).chain(exposed_levels(view, record)).collect()
+pub(crate) struct Shortfalls {
+    pub lines: Vec<String>,
+    /// Whether the cluster has reached its goal, even if that goal does not cover all failure domains.
+    pub is_reached: bool,
 }
 
-/// Whether the cluster has reached its goal, even if that goal does not cover all failure domains.
-pub(crate) fn is_reached(view: &View<'_>, record: &Record, hardware: &Hardware) -> bool {
-    unfinished_move(view, record).is_none() && missing_copies(view, record, hardware).is_empty()
+pub(crate) fn shortfalls(view: &View<'_>, record: &Record, hardware: &Hardware) -> Shortfalls {
+    let mut lines = Vec::from_iter(unfinished_move(view, record));
+    lines.extend(missing_copies(view, record, hardware));
+    let is_reached = lines.is_empty();
+    lines.extend(exposed_levels(view, record));
+    Shortfalls { lines, is_reached }
+}
+
+/// The first pool that can have more replicas of a PG in one of the `domains` than `allowed` returns for it.
+fn crowded_pool<'a>(
+    map: &ClusterMap,
+    domains: &[Vec<OsdId>],
+    mut pools: impl Iterator<Item = &'a Arc<Pool>>,
+    allowed: impl Fn(&Pool) -> u32,
+) -> Option<&'a Arc<Pool>> {
+    let mut seen = BTreeSet::new();
+    pools.find(|pool| {
+        let allowed = allowed(pool) as usize;
+        let is_crowded = |spread: Spread| domains.iter().any(|osds| spread.most_on(osds) > allowed);
+        seen.insert((pool.crush_rule, pool.size, allowed)) && Spread::of(map, pool).is_some_and(is_crowded)
+    })
 }
 
 /// The levels above the host at which one domain can hold all replicas of a PG. The automatic goal never moves data
@@ -37,14 +57,10 @@ fn exposed_levels(view: &View<'_>, record: &Record) -> Vec<String> {
     }
     let describe = |(level, type_id): (Level, i32)| {
         map.crush.buckets().find(|bucket| i32::from(bucket.type_id()) == type_id)?;
-        let (domains, mut seen) = (failure_domain::domains(map, level.name()), BTreeSet::new());
+        let domains = failure_domain::domains(map, level.name());
         // The loss of the only domain is the loss of the cluster.
-        let mut pools =
-            map.pools.values().filter(|pool| domains.len() > 1 && pool.size > 1 && record.covers(view, pool));
-        let pool = pools.find(|pool| {
-            let is_exposed = |spread: Spread| domains.iter().any(|osds| spread.most_on(osds) >= pool.size as usize);
-            seen.insert((pool.crush_rule, pool.size)) && Spread::of(map, pool).is_some_and(is_exposed)
-        })?;
+        let pools = map.pools.values().filter(|pool| domains.len() > 1 && pool.size > 1 && record.covers(view, pool));
+        let pool = crowded_pool(map, &domains, pools, |pool| pool.size - 1)?;
         Some(format!(
             "pool '{}' can have all replicas of an object in one {level}; `ika protection set {level}` spreads them, \
              and `ika protection set host` accepts the risk",
@@ -73,14 +89,10 @@ fn awaited_move(view: &View<'_>, record: &Record, level: Level) -> Option<String
     if !record.awaits_move {
         return None;
     }
-    let (map, mut seen) = (view.map.map(), BTreeSet::new());
+    let map = view.map.map();
     let domains = failure_domain::domains(map, level.name());
-    let mut pools = map.pools.values().filter(|pool| failure_domain::is_managed(view, pool));
-    pools.find(|pool| {
-        let spare = pool.size.saturating_sub(pool.min_size) as usize;
-        let can_stop = |spread: Spread| domains.iter().any(|osds| spread.most_on(osds) > spare);
-        seen.insert((pool.crush_rule, pool.size, spare)) && Spread::of(map, pool).is_some_and(can_stop)
-    })?;
+    let pools = map.pools.values().filter(|pool| failure_domain::is_managed(view, pool));
+    crowded_pool(map, &domains, pools, |pool| pool.size.saturating_sub(pool.min_size))?;
     let command = setting_command(view, record);
     let next = match planner::obstacle_to_layout(view, level) {
         Some(obstacle) => obstacle,
