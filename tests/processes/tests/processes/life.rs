@@ -99,6 +99,11 @@ async fn the_agent_restarts_nothing_and_ends_with_the_daemons() -> Result<()> {
     worker.kill().and_then(|()| worker.wait())?;
     counted?;
     ensure!(cluster.ika_json(&["host", "ls"])? == serde_json::json!([]));
+    let (keyring, grants) = (cluster.scratch().join("keyring"), "allow service config-key rx, allow service osd r");
+    fs::write(&keyring, cluster.ika(&["auth", "get-or-create", "client.lister", "mon", grants])?.stdout)?;
+    let listed = cluster.ika(&["host", "ls", "--name", "client.lister", "--keyring", text(&keyring)])?;
+    let has_notice = String::from_utf8_lossy(&listed.stderr).contains("cannot check the monitors");
+    ensure!(listed.status.success() && listed.stdout.starts_with(b"HOST") && has_notice, "{listed:?}");
     let daemons = local::running_daemons(cluster.path());
     ensure!(daemons.keys().eq(["mon.a", "osd.0"]), "{daemons:?}");
 
