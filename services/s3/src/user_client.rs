@@ -176,7 +176,8 @@ impl UserClient {
     /// Without a user, every request must name one.
     pub(crate) fn open<'a>(cluster: &'a Cluster, user: Option<&'a str>) -> BoxFuture<'a, Result<Self>> {
         Box::pin(async move {
-            let cluster = cluster.connect_again().await?;
+            // Each writer needs its own id. With a child id, the fence of a job's run also stops this client.
+            let cluster = cluster.child().await?;
             let name = format!("administration-{}", cluster.client_id());
             let gateway =
                 Gateway::open(cluster, Settings { name, endpoint: String::new(), region: REGION_DEFAULT.to_owned() })

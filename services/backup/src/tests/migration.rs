@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use md5::{Digest, Md5};
-use s3::{ImportSource, MigrationKind, MigrationOptions};
+use s3::{Administration, ImportSource, MigrationKind, MigrationOptions, MigrationThrottle};
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
     net::TcpListener,
@@ -154,6 +154,30 @@ async fn a_migrated_object_does_not_get_the_acl_of_its_successor() {
     assert!(server.is_replaced.load(SeqCst), "{outcome:?}");
     assert_eq!(site.ada.get("data/a").await.unwrap(), "private");
     assert!(!site.ada.setting("data/a", "acl").await.contains("AllUsers"));
+}
+
+#[tokio::test]
+async fn a_pass_that_is_fenced_during_a_download_stores_nothing() {
+    let site = S3Site::start().await;
+    let (source, mut options) = start(&Arc::default()).await;
+    let (run, successor) = (site.daemons.connect().await.unwrap(), Mutex::new(site.cluster.clone()));
+    let id = run.client_id();
+    options.throttle = Some(MigrationThrottle::new(move |_| {
+        let successor = successor.lock().unwrap().clone();
+        Box::pin(async move {
+            successor.blocklist(id).await.unwrap();
+            // The only OSD has the fence once it has replied to the successor.
+            Administration::open(successor).await.unwrap();
+        })
+    }));
+    let late = Administration::open(run).await.unwrap();
+    let error = late.migrate(&source, &options, &|_, _| {}).await.unwrap_err();
+    assert_eq!(error.code(), Some(client::ErrorCode::Blocklisted), "{error}");
+    assert!(site.ada.get("data/a").await.is_err());
+
+    options.throttle = None;
+    let report = site.s3.migrate(&source, &options, &|_, _| {}).await.unwrap();
+    assert_eq!((report.copied, report.failed), (1, 0));
 }
 
 #[tokio::test]

@@ -30,7 +30,8 @@ pub(crate) fn of_s3(error: s3s::S3Error) -> Error {
 }
 
 impl Administration {
-    /// A client that makes S3 requests as this user.
+    /// A client that makes S3 requests as this user. It has a [child id](client::Cluster::child), so a fence of this
+    /// connection covers it.
     ///
     /// # Errors
     /// `NotFound` when the user does not exist.
