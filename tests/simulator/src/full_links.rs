@@ -25,12 +25,29 @@ enum Transfer {
     Write(PgId, ShardId, LogVersion),
 }
 
+/// The queue of one direction of a link.
+#[derive(Debug)]
+struct Backlog {
+    began: Time,
+    /// When it will have left.
+    ends: Time,
+    /// The end of the last earlier backlog that was noticed. A real session also remembers that time.
+    earlier_delay: Option<Time>,
+}
+
+impl Backlog {
+    /// When the link last delayed a message for long enough to be noticed.
+    fn delayed_at(&self, now: Time) -> Option<Time> {
+        let moved = self.ends.min(now);
+        (moved.since(self.began) >= NOTICED_AFTER).then_some(moved).or(self.earlier_delay)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct FullLinks {
     /// Payload bytes per second of each direction of each link, the one-way delay, and until when both apply.
     limit: Option<(u64, Duration, Time)>,
-    /// For each direction, when its current backlog began and when it will have left.
-    backlogs: BTreeMap<(Node, Node), (Time, Time)>,
+    backlogs: BTreeMap<(Node, Node), Backlog>,
     sent: BTreeSet<(Node, Node, Epoch, Transfer)>,
     repetition: Option<String>,
     /// The room of each OSD, if the world has rooms. The links within a room are never full.
@@ -50,12 +67,12 @@ impl FullLinks {
             return now;
         }
         let bytes = wire::encode_message(message).payload_bytes() as u64;
-        let (began, ends) = self.backlogs.entry((from, to)).or_insert((now, now));
-        if *ends < now {
-            (*began, *ends) = (now, now);
+        let backlog = self.backlogs.entry((from, to)).or_insert(Backlog { began: now, ends: now, earlier_delay: None });
+        if backlog.ends < now {
+            *backlog = Backlog { began: now, ends: now, earlier_delay: backlog.delayed_at(now) };
         }
         // What is still queued when the link recovers leaves at once.
-        *ends = until.min(*ends + Duration::from_nanos(bytes * 1_000_000_000 / rate));
+        backlog.ends = until.min(backlog.ends + Duration::from_nanos(bytes * 1_000_000_000 / rate));
         let transfer = match message {
             Message::ClientOp(op) => Some((op.epoch, Transfer::Request(op.request))),
             Message::Pg(message) => match &message.body {
@@ -71,7 +88,7 @@ impl FullLinks {
         {
             self.repetition.get_or_insert_with(|| format!("{from} sent {transfer:?} to {to} twice over a full link"));
         }
-        *ends + delay
+        backlog.ends + delay
     }
 
     /// Fails if a payload was sent twice.
@@ -83,13 +100,12 @@ impl FullLinks {
     /// its slow links to other OSDs.
     pub fn seen_by(&self, now: Time, node: Node) -> BTreeMap<OsdId, Time> {
         let mut seen = BTreeMap::new();
-        for (&(from, to), &(began, ends)) in &self.backlogs {
-            let moved = ends.min(now);
+        for (&(from, to), backlog) in &self.backlogs {
+            let Some(moved) = backlog.delayed_at(now) else { continue };
             for (osd, other) in [(from, to), (to, from)] {
                 let is_told = matches!((node, other), (Node::Client(_), Node::Osd(_)));
                 if let Node::Osd(osd) = osd
                     && (other == node || is_told)
-                    && moved.since(began) >= NOTICED_AFTER
                 {
                     seen.entry(osd).and_modify(|time| *time = moved.max(*time)).or_insert(moved);
                 }

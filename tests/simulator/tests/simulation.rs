@@ -145,6 +145,8 @@ fn slow_disks_busy_cpus_and_lossy_links_under_load_cause_no_false_alarm() {
 #[test]
 fn full_links_take_no_osd_down_and_carry_no_payload_twice() {
     let profile = Profile::named("full-links").expect("there is such a profile");
+    // In this seed, a client's timer expires just after a long backlog has left.
+    must_hold(Seed(49), profile);
     for_each_seed_in_parallel(0..count(8, 300), |seed| must_hold(seed, profile));
 }
 
