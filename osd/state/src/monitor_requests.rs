@@ -13,7 +13,7 @@ use types::{
     Epoch, LogVersion, OsdId, PgId, ShardedPgId, Time,
     simulation::{Bug, planted},
 };
-use wire::{ControlRequest, OsdBoot};
+use wire::{ControlRequest, FailureEvidence, OsdBoot, OsdFailure};
 
 use crate::OsdConfig;
 
@@ -23,6 +23,8 @@ pub(crate) struct MonitorRequests {
     interval: Duration,
     next: Time,
     up_thru: Epoch,
+    /// The OSD wants to be marked down for as long as it has been up since this epoch.
+    down: Option<Epoch>,
     pg_temp: BTreeMap<PgId, Vec<OsdId>>,
     created: BTreeSet<PgId>,
     /// Groups that were made here and are not on disk yet.
@@ -47,6 +49,7 @@ impl MonitorRequests {
             interval,
             next: now,
             up_thru: Epoch::ZERO,
+            down: None,
             pg_temp: BTreeMap::new(),
             created: BTreeSet::new(),
             making: BTreeSet::new(),
@@ -68,6 +71,15 @@ impl MonitorRequests {
     pub fn want_up_thru(&mut self, epoch: Epoch) {
         if epoch > self.up_thru {
             self.up_thru = epoch;
+            self.hasten();
+        }
+    }
+
+    /// The OSD has skipped the maps after `last`, so its PGs have ended their intervals. If it was up, the other members
+    /// may still serve in those intervals and wait for it. Only a map in which it is down ends them for all.
+    pub fn note_skipped_maps(&mut self, config: &OsdConfig, last: &ClusterMap) {
+        if is_booted(config, Some(last)) {
+            self.down = Some(last.osds[&config.whoami].up_from);
             self.hasten();
         }
     }
@@ -118,7 +130,7 @@ impl MonitorRequests {
         if map.osds.get(&whoami).is_some_and(|state| state.up_thru >= self.up_thru) {
             self.up_thru = Epoch::ZERO;
         }
-
+        self.down = self.down.filter(|since| map.osds.get(&whoami).is_some_and(|own| own.up && own.up_from == *since));
         self.pg_temp.retain(|pg, wanted| !has_pg_temp(map, *pg, wanted) && leads(*pg));
         self.created.retain(|pg| map.creating_pgs.contains(pg));
         self.merge_ready.retain(|pg, _| {
@@ -146,6 +158,10 @@ impl MonitorRequests {
             })];
         }
         let mut requests = Vec::new();
+        if self.down.is_some() {
+            let (osd, nonce, evidence) = (config.whoami, config.nonce, FailureEvidence::Closed);
+            requests.push(ControlRequest::Failure(OsdFailure { reporter: osd, target: osd, nonce, evidence }));
+        }
         if self.up_thru > Epoch::ZERO && (self.making.is_empty() || planted(Bug::ProofAskedTooEarly)) {
             let (osd, nonce) = (config.whoami, config.nonce);
             requests.push(ControlRequest::UpThru { osd, nonce, epoch: self.up_thru });

@@ -79,6 +79,12 @@ fn what_rots_is_found_and_repaired() {
 }
 
 #[test]
+fn pgs_peer_again_after_a_member_skips_maps_while_it_is_up() {
+    let report = run(Seed(1647), Profile::named("churn").expect("there is such a profile"));
+    assert!(report.unwrap_or_else(|failure| panic!("{failure}")).crossings.contains_key(&Crossing::MapsSkipped));
+}
+
+#[test]
 fn a_change_of_only_the_repeated_positions_of_pg_temp_starts_an_interval() {
     must_hold(Seed(731_000), Profile::named("rot-and-crashes").expect("there is such a profile"));
 }

@@ -118,6 +118,7 @@ impl Leader {
                 memory.releases.note_osd(*osd, *nonce, work.release);
                 Ok(Verdict::Now(ControlReply::Done))
             }
+            ControlRequest::Failure(report) if failure::is_about_skipped_maps(report) => Ok(Verdict::Queue),
             ControlRequest::Failure(report) => {
                 failure::note_report(now, memory, map.map(), report);
                 if map.paces_reports() {

@@ -202,6 +202,9 @@ impl<'a> Round<'a> {
                 failure::plan_farewell(memory, draft, *osd, *nonce).map(|()| done)
             }
             ControlRequest::Died { osd, nonce } => failure::plan_death(memory, draft, *osd, *nonce).map(|()| done),
+            ControlRequest::Failure(report) if failure::is_about_skipped_maps(report) => {
+                failure::plan_skipped_maps(memory, draft, report.target, report.nonce).map(|()| done)
+            }
             ControlRequest::UpThru { osd, nonce, epoch } => {
                 placement_requests::plan_up_thru(draft, *osd, *nonce, *epoch).map(|()| done)
             }

@@ -170,6 +170,20 @@ fn may_be_cut_off(now: Time, memory: &Memory, beacon_interval: Duration, osd: Os
         && !memory.symptoms.is_hung(now, osd)
 }
 
+/// Whether an OSD asks to be marked down because it has skipped maps while it was up (decision 0064).
+pub(crate) fn is_about_skipped_maps(failure: &OsdFailure) -> bool {
+    failure.reporter == failure.target && failure.evidence == FailureEvidence::Closed
+}
+
+/// The OSD's PGs cannot serve until their other members also begin a new interval, so `nodown` does not apply. The
+/// process still runs, so its read leases must expire.
+pub(crate) fn plan_skipped_maps(memory: &mut Memory, draft: &mut Draft, osd: OsdId, nonce: BootNonce) -> Result<()> {
+    if !draft.map().osds.get(&osd).is_some_and(|state| state.up && state.nonce == nonce) {
+        return Ok(());
+    }
+    plan_down(memory, draft, osd, Death::Possible, "it has skipped maps, and boots again so that its PGs peer")
+}
+
 /// An OSD stops on purpose.
 pub(crate) fn plan_farewell(memory: &mut Memory, draft: &mut Draft, osd: OsdId, nonce: BootNonce) -> Result<()> {
     let leaves = is_unproven(draft.map(), osd, nonce);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use types::{EntityName, OsdId, Seed, SeededRandom, StoreUsage};
+use types::{BootNonce, EntityName, Epoch, OsdId, Seed, SeededRandom, StoreUsage};
 use wire::{ControlRequest, FailureEvidence, OsdFailure};
 
 use super::rig::{Rig, boot};
@@ -50,6 +50,21 @@ fn the_larger_side_stays_up_whichever_reports_first() {
             );
         }
     });
+}
+
+#[test]
+fn an_osd_that_has_skipped_maps_goes_down_at_its_own_request_and_can_boot_again() {
+    let (mut rig, osd) = (Rig::new(), OsdId(0));
+    (0..3).for_each(|osd| start(&mut rig, osd, 1));
+    for (nonce, stays_up) in [(2, true), (1, false)] {
+        let (nonce, evidence) = (BootNonce(nonce), FailureEvidence::Closed);
+        let failure = OsdFailure { reporter: osd, target: osd, nonce, evidence };
+        rig.ask(EntityName::osd(osd), ControlRequest::Failure(failure));
+        assert_eq!(rig.map().is_up(osd), stays_up);
+    }
+    assert_eq!(rig.map().osds[&osd].dead_epoch, Epoch::ZERO, "peers must wait for its read leases");
+    start(&mut rig, 0, 1);
+    assert!(rig.map().is_up(osd));
 }
 
 #[test]

@@ -83,8 +83,13 @@ impl Osd {
 
     /// Returns the error of a map that could not be applied. The maps before it have taken effect.
     fn take_maps(&mut self, now: Time, share: &MapShare, actions: &mut Vec<Action>) -> Option<Error> {
-        let lowest_needed = self.lowest_needed();
+        let (lowest_needed, last) = (self.lowest_needed(), self.gate.newest().cloned());
         let taken = self.gate.take(share, lowest_needed, &mut self.lineage);
+        if let Some((last, next)) = last.zip(taken.maps.first())
+            && next.epoch() > last.epoch().next()
+        {
+            self.requests.note_skipped_maps(&self.config, &last);
+        }
         if !taken.maps.is_empty() {
             self.lineage = Lineage::default();
         } else if taken.failure.is_none() && share.newest > self.gate.epoch() && self.map_wanted < share.newest {

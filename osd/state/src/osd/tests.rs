@@ -61,6 +61,29 @@ fn a_whole_map_that_comes_late_is_not_jumped_to_unless_the_monitors_have_no_step
 }
 
 #[test]
+fn an_osd_that_skips_maps_while_it_is_up_asks_to_be_marked_down_until_it_is() {
+    let reports_itself = |osd: &mut Osd, milliseconds: u64| {
+        let mut actions = Vec::new();
+        osd.handle(Time::from_milliseconds(milliseconds), Event::Tick, &mut actions);
+        let is_own = |request: &ControlRequest| matches!(request, ControlRequest::Failure(it) if it.target == OsdId(0));
+        actions.iter().any(|action| matches!(action, Action::AskMonitors(request) if is_own(request)))
+    };
+    let first = copies::tests::map();
+    let (second, _) = changed(first.map(), vec![Change::Flags(ClusterFlags::NOOUT)]);
+    let (third, _) = changed(&second, vec![Change::Flags(ClusterFlags::default())]);
+    let (_, down) = changed(&third, vec![Change::OsdDown { osd: OsdId(0), dead: map::Death::Possible }]);
+    // The map shows the first process as up.
+    for (nonce, is_up) in [(1, true), (2, false)] {
+        let mut osd = started(BootNonce(nonce), first.map(), at(0), &mut Vec::new());
+        assert!(!reports_itself(&mut osd, 0));
+        osd.handle(at(0), Event::RequestedMaps { have: first.epoch(), share: whole(&third) }, &mut Vec::new());
+        assert_eq!([1, 5000].map(|now| reports_itself(&mut osd, now)), [is_up; 2]);
+        osd.handle(Time::from_milliseconds(5000), Event::Maps(down.clone()), &mut Vec::new());
+        assert!(!reports_itself(&mut osd, 10_000));
+    }
+}
+
+#[test]
 fn the_reply_to_an_outdated_request_skips_no_epochs() {
     let first = copies::tests::map();
     let (second, _) = changed(first.map(), vec![Change::Flags(ClusterFlags::NOOUT)]);
