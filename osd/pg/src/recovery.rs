@@ -107,6 +107,8 @@ pub struct Receiving {
     version: LogVersion,
     /// What is here.
     position: Position,
+    /// Whether the parts are changes to an older version, which not every source can continue.
+    has_base: bool,
 }
 
 /// A request for a part of an object.
@@ -120,6 +122,8 @@ pub struct PullRequest {
     pub version: LogVersion,
     /// From where on.
     pub position: Position,
+    /// The most bytes of the part.
+    pub length: u64,
     /// What is given instead of the whole object.
     pub changes: Option<PlannedPart>,
 }
@@ -258,6 +262,10 @@ impl Recovery {
         self.unreadable.remove(object);
         self.failed_sources.remove(object);
         self.damage.forget(object);
+        self.drop_parts(object, changes);
+    }
+
+    fn drop_parts(&mut self, object: &ObjectId, changes: &mut Changes) {
         if let Some(receiving) = self.receiving.remove(object) {
             changes.remove_temporary(object, receiving.version);
             changes.remove_object(temporary_of(object));

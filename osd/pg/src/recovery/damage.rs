@@ -159,6 +159,7 @@ impl RecoveryHandler<'_> {
         self.meta.remove_missing(object);
         self.recovery.unreadable.remove(object);
         self.recovery.failed_sources.remove(object);
+        self.recovery.drop_parts(object, self.meta.changes());
         self.recovery.note_scanned_find(object, version);
         self.give_damaged_up(object.clone(), version);
         self.out.follow_up(FollowUp::Resume(object.clone()));

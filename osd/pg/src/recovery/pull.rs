@@ -1,13 +1,16 @@
 //! The primary pulls its missing objects. A source sends exactly the requested version, or refuses.
+//!
+//! A source with a damaged block sends the bytes before it, and the next source continues there. A replicated object
+//! therefore arrives as long as each block is intact somewhere.
 
 use types::{
-    Epoch, LogVersion, ObjectId, StoreReadResult,
+    Epoch, Extent, LogVersion, ObjectId, StoreReadResult,
     simulation::{Bug, planted},
 };
 use wire::{PgBody, PushSource};
 
-use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandler, sharing::push_body};
-use crate::{Fullness, PeerId, outbox::Pending};
+use super::{Availability, Difference, Position, Pull, PullRequest, RecoveryHandler, is_damaged, sharing::push_body};
+use crate::{Fullness, PeerId, blocks::middle, outbox::Pending};
 
 impl Availability<'_> {
     /// A peer that may have the missing version: first members and strays whose PG info shows it,
@@ -46,10 +49,17 @@ impl RecoveryHandler<'_> {
             return;
         };
         let base = missing.have.or_else(|| self.meta.missing().get(&object.head_of_name())?.have);
-        let (version, have) = (missing.need, base.filter(|_| self.backend.recovers_changes()));
-        let pull = Pull { from, version, have, position: Position::default(), asked_at: self.out.now };
+        let (version, resumed) = (missing.need, self.resumable_position(object, missing.need));
+        let have = base.filter(|_| self.backend.recovers_changes() && resumed.is_none());
+        let pull = Pull { from, version, have, position: resumed.unwrap_or_default(), asked_at: self.out.now };
         self.recovery.pulls.insert(object.clone(), pull);
         self.ask_part(object);
+    }
+
+    /// Where any replica with this version can continue the parts that have arrived.
+    pub(super) fn resumable_position(&self, object: &ObjectId, version: LogVersion) -> Option<Position> {
+        let receiving = self.recovery.receiving.get(object).filter(|_| self.view.interval.shards.is_none())?;
+        (receiving.version == version && !receiving.has_base).then(|| receiving.position.clone())
     }
 
     /// Asks for the part at the pull's position.
@@ -99,12 +109,16 @@ impl RecoveryHandler<'_> {
             self.out.send(self.view, from, PgBody::PullFailed { object, version });
             return;
         }
-        let reads = match &changes {
-            Some(part) => part.reads(&object),
+        self.load_pulled(PullRequest { to: from, object, version, position, length: bytes_max, changes });
+    }
+
+    fn load_pulled(&mut self, request: PullRequest) {
+        let reads = match &request.changes {
+            Some(part) => part.reads(&request.object),
             // Another shard's data is of no use to the primary, which decodes its own.
-            None => self.part_reads(&object, &position, self.view.interval.shards.is_none()),
+            None if self.view.interval.shards.is_some() => self.part_reads(&request.object, &request.position, 0),
+            None => self.part_reads(&request.object, &request.position, request.length),
         };
-        let request = PullRequest { to: from, object, version, position, changes };
         self.out.read(reads, Pending::PullLoad(Box::new(request)));
     }
 
@@ -117,7 +131,15 @@ impl RecoveryHandler<'_> {
             self.out.send(self.view, request.to, body);
             return;
         }
-        let chunk = self.part(&request.object, request.to, &request.position, PushSource::Recovery, results);
+        let extent = Extent { offset: request.position.data_offset, length: request.length };
+        if let [Ok(_), data, _] = results.as_slice()
+            && is_damaged(std::slice::from_ref(data))
+            && let Some(end) = middle(extent)
+        {
+            return self.load_pulled(PullRequest { length: end - extent.offset, ..request });
+        }
+        let range = (&request.position, request.length);
+        let chunk = self.part(&request.object, request.to, range, PushSource::Recovery, results);
         let body = match chunk {
             Ok(Some(chunk)) if chunk.version == request.version => push_body(self.view, chunk),
             Ok(Some(mut chunk)) if planted(Bug::AnyVersionGiven) => {

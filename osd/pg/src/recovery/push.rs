@@ -103,7 +103,7 @@ impl RecoveryHandler<'_> {
                 PushPlan::Changes(difference) | PushPlan::Overlap(difference) => {
                     difference.part(&position, self.view.config.recovery_chunk_bytes).reads(object)
                 }
-                PushPlan::Whole => self.part_reads(object, &position, true),
+                PushPlan::Whole => self.part_reads(object, &position, self.view.config.recovery_chunk_bytes),
             };
             self.backend.load_part(object, target, reads, pending, self.out);
         }
@@ -167,7 +167,7 @@ impl RecoveryHandler<'_> {
             return;
         }
         let (position, source) = (push.position.clone(), push.source);
-        let chunk = self.part(object, target, &position, source, results);
+        let chunk = self.part(object, target, (&position, self.view.config.recovery_chunk_bytes), source, results);
         match chunk {
             Ok(Some(chunk)) => {
                 self.recovery.recovered_bytes += chunk.data.len() as u64;
@@ -256,9 +256,8 @@ impl RecoveryHandler<'_> {
         self.out.follow_up(FollowUp::Resume(object.clone()));
     }
 
-    /// The questions for one part.
-    pub(super) fn part_reads(&self, object: &ObjectId, position: &Position, with_data: bool) -> Vec<StoreRead> {
-        let length = if with_data { self.view.config.recovery_chunk_bytes } else { 0 };
+    /// The questions for one part with at most `length` bytes.
+    pub(super) fn part_reads(&self, object: &ObjectId, position: &Position, length: u64) -> Vec<StoreRead> {
         vec![
             StoreRead::Meta { object: object.clone() },
             StoreRead::Data { object: object.clone(), extent: Extent { offset: position.data_offset, length } },
@@ -276,7 +275,7 @@ impl RecoveryHandler<'_> {
         &self,
         object: &ObjectId,
         to: PeerId,
-        position: &Position,
+        (position, length): (&Position, u64),
         source: PushSource,
         results: Vec<Result<StoreReadResult>>,
     ) -> Result<Option<PushChunk>> {
@@ -293,8 +292,7 @@ impl RecoveryHandler<'_> {
             (page, existing.meta.omap_header) = Default::default();
         }
         let is_first = *position == Position::default();
-        let bytes_end = position.data_offset + self.view.config.recovery_chunk_bytes
-            >= self.backend.stored_bytes(existing.info.size, to.shard);
+        let bytes_end = position.data_offset + length >= self.backend.stored_bytes(existing.info.size, to.shard);
         let mut chunk = PushChunk {
             object: object.clone(),
             version: existing.info.version,

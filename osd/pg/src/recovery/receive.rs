@@ -159,6 +159,10 @@ impl RecoveryHandler<'_> {
         let mut transaction = Transaction::new();
         self.take_part(arrival, &mut transaction);
         if !chunk.last {
+            if self.resumable_position(&object, chunk.version).is_some() {
+                // A source that has failed at an earlier block may have the later ones.
+                self.recovery.failed_sources.remove(&object);
+            }
             self.meta.commit(self.out, transaction, Pending::PulledPart(object), Vec::new());
             return;
         }
@@ -279,7 +283,8 @@ impl RecoveryHandler<'_> {
         }
         if gathers {
             self.meta.changes().put_temporary(object, chunk.version);
-            let receiving = Receiving { version: chunk.version, position: arrival.position_after() };
+            let receiving =
+                Receiving { version: chunk.version, position: arrival.position_after(), has_base: builds_on };
             self.recovery.receiving.insert(object.clone(), receiving);
         }
     }

@@ -1,6 +1,6 @@
 //! Corrupt blocks on several replicas or shards of one object.
 
-use std::time::Duration;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 use tests_machines::Script;
 use types::{ErrorKind, Extent, StoreOp, Transaction};
@@ -214,6 +214,23 @@ fn a_returning_primary_recovers_an_object_whose_replicas_are_damaged_in_differen
     script.restart(primary);
     script.wait_until(|script| script.acting()[0] == primary && script.state().contains(PgStateFlags::CLEAN));
     script.send_to_pg(SubOp::ScrubPg(ScrubOrder::Repair));
+    assert_repaired(script);
+}
+
+#[test]
+fn new_members_recover_an_object_whose_strays_are_damaged_in_different_blocks() {
+    let mut script = damaged(Script::replicated(2), &[(0, 0), (1, 4), (0, 5), (1, 39)]);
+    let (strays, refusals) = (script.acting(), Rc::new(Cell::new(0)));
+    let counted = Rc::clone(&refusals);
+    script.drop_messages(move |_, body| {
+        counted.update(|count| count + u32::from(matches!(body, PgBody::PullFailed { .. })));
+        false
+    });
+    script.command(&format!("osd out {} {}", strays[0], strays[1]));
+    script.wait_until(|script| script.acting().iter().all(|osd| !strays.contains(osd)));
+    script.wait_for(PgStateFlags::CLEAN);
+    assert!(refusals.get() >= 3, "the new primary has changed its source at each damaged block");
+    assert!(script.read(VICTIM) == Ok(content()));
     assert_repaired(script);
 }
 
