@@ -269,6 +269,8 @@ pub(crate) struct World {
     pub gray: Option<GrayFailure>,
     pub rollback: Rollback,
     faults_ended: Option<Time>,
+    /// The newest epoch since the end of the faults, and when the world first saw it.
+    last_map: Option<(Epoch, Time)>,
     founded: bool,
     pool: Option<PoolId>,
     events: u64,
@@ -316,6 +318,7 @@ impl World {
             gray: None,
             rollback: Rollback::default(),
             faults_ended: None,
+            last_map: None,
             founded: false,
             pool: None,
             events: 0,
@@ -347,6 +350,7 @@ impl World {
                 return Err(format!("the run did not finish within {EVENTS_MAX} events"));
             }
             if let Happening::Look = happening {
+                self.note_last_map();
                 if self.has_converged()
                     && !self.clients.look_at_all(&mut self.stage)?
                     && self.has_converged()
@@ -535,11 +539,17 @@ impl World {
         self.stage.network.heal_all();
         self.monitors.wall_steps_ms.clear();
         self.faults_ended = Some(self.stage.now());
+        self.note_last_map();
         for node in self.faults.down() {
             self.restart(node);
         }
         self.operator.settle(&mut self.stage, &self.scenario);
         self.stage.queue.schedule_after(LOOK_EVERY, Happening::Look);
+    }
+
+    fn note_last_map(&mut self) {
+        let epoch = self.monitors.newest_epoch();
+        self.last_map = self.last_map.filter(|(seen, _)| *seen == epoch).or(Some((epoch, self.stage.now())));
     }
 
     pub fn faults_go_on(&self) -> bool {
@@ -577,9 +587,10 @@ impl World {
     pub fn unclean(&self) -> Option<Vec<(PgId, String)>> {
         self.pool?;
         let map = self.monitors.newest_map()?;
-        // Once faults have ended, what could rot must have been read again. Clocks run exactly where blocks rot.
-        let since = self.faults_ended.filter(|_| self.scenario.profile.rots());
-        let since_ms = since.map(|ended| ended.as_nanoseconds() / 1_000_000);
+        // Once faults have ended, what could rot must have been read again. Clocks run exactly where blocks rot. Any map
+        // can bring back a former member, whose blocks an earlier scrub did not read.
+        let since = self.last_map.filter(|_| self.scenario.profile.rots());
+        let since_ms = since.map(|(_, seen_at)| seen_at.as_nanoseconds() / 1_000_000);
         let is_read_again = |statistics: &PgStatistics| {
             let record = statistics.scrub.as_ref();
             since_ms.is_none_or(|since| record.is_some_and(|record| record.deep_stamp_ms > since && record.errors == 0))
