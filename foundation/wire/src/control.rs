@@ -101,7 +101,7 @@ pub enum FailureEvidence {
     Recovered,
 }
 
-/// A report on another OSD.
+/// A report on another OSD. An OSD that has skipped maps reports itself, with [`FailureEvidence::Closed`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OsdFailure {
     /// Who reports.
@@ -163,7 +163,7 @@ pub enum ControlRequest {
         /// How full it is.
         usage: StoreUsage,
     },
-    /// A report on another OSD.
+    /// A report that an OSD has failed.
     Failure(OsdFailure),
     /// An OSD stops on purpose; answered when the map shows it down.
     Farewell {
