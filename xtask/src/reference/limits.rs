@@ -28,6 +28,7 @@ const SECTIONS: &[(&str, &[(&str, &str)])] = &[
             ("mon/state/src/commands/cluster_file/hosts.rs", "DEVICES_MAX"),
             ("mon/state/src/planning/movement.rs", "GROUPS_MAX"),
             ("mon/state/src/planning/flapping.rs", "HOLD_MAX"),
+            ("mon/state/src/planning/separation.rs", "KEPT_DOWN_MAX"),
             ("mon/state/src/planning/cluster_network.rs", "HOLD_MAX"),
             ("mon/state/src/model/clock.rs", "DOWNTIME_MS_MAX"),
             ("mgr/alerts/src/store.rs", "DESTINATIONS_MAX"),

@@ -96,11 +96,11 @@ fn of_osd(view: &View<'_>, osd: OsdId) -> Result<Vec<Finding>> {
     if state.up {
         findings.push(finding(format!("osd.{osd} has been up since epoch {}", state.up_from), ""));
         findings.extend(health::symptoms::findings(view, osd));
-    } else if let Some(cause) = health::symptoms::down_cause(view, osd) {
+    } else if let Some(down) = health::symptoms::down_cause(view, osd) {
         findings.push(Finding {
-            says: format!("osd.{osd} has been down since epoch {} although it runs: {cause}", state.down_at),
+            says: format!("osd.{osd} has been down since epoch {} although it runs: {}", state.down_at, down.cause),
             evidence: log_of(view, &format!("osd.{osd}")),
-            next: health::symptoms::down_advice(view, osd),
+            next: down.advice,
         });
     } else {
         let host = &state.host;

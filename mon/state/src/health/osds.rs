@@ -26,7 +26,7 @@ pub(super) fn osd_down(view: &View<'_>) -> Option<Problem> {
     let detail: Vec<String> = down
         .clone()
         .map(|(id, osd)| match super::symptoms::down_cause(view, *id) {
-            Some(cause) => format!("osd.{id} (host={}) is down: {cause}", osd.host),
+            Some(down) => format!("osd.{id} (host={}) is down: {}", osd.host, down.cause),
             None => format!("osd.{id} (host={}) is down", osd.host),
         })
         .collect();

@@ -2,7 +2,10 @@
 //!
 //! A link is named only if most links between the other hosts are quiet.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use map::{ClusterMap, OsdState};
 use replies::cluster::Finding;
@@ -11,7 +14,8 @@ use wire::{SlowLink, SlowOsd};
 
 use super::Problem;
 use crate::planning::{
-    flapping, slow,
+    boot::{self, DownCause},
+    slow,
     symptoms::{affinity_note, host_of, report_of, reports, stalling_devices},
     view::View,
 };
@@ -32,6 +36,10 @@ const EXCUSED_PINGS_MIN: u32 = 3;
 const HOST_SLOW_PINGS_MIN: u64 = 12;
 
 const HOST_SLOWER_BY: u64 = 4;
+
+/// The sum of a host counts only after this long. When a loss begins on all links, the busiest host reaches
+/// [`HOST_SLOW_PINGS_MIN`] within seconds, while most other links have too few slow heartbeats to be reported.
+const HOST_SLOW_FOR: Duration = Duration::from_secs(20);
 
 /// The slow heartbeats from which a link counts against its hosts.
 const POOLED_PINGS_MIN: u32 = 2;
@@ -87,10 +95,14 @@ fn lossy_hosts<'a>(
     }
     let total: u64 = links.iter().map(|(_, link)| u64::from(link.slow_pings)).sum();
     let suspects = links.iter().filter(|(osd, link)| unexplained_pings(view, *osd, link) >= POOLED_PINGS_MIN);
+    let has_lasted =
+        |(osd, _): &&(OsdId, SlowLink)| view.memory.symptoms.slow_links_age(view.now, *osd) >= HOST_SLOW_FOR;
+    let lasting = neighbours(map, suspects.clone().filter(has_lasted));
     let mut hosts = neighbours(map, suspects);
     hosts.retain(|host, far| {
         let (all, unexplained) = sums[host];
-        far.len() * 2 > watched
+        lasting.contains_key(host)
+            && far.len() * 2 > watched
             && unexplained >= HOST_SLOW_PINGS_MIN
             && unexplained * other_pairs as u64 >= HOST_SLOWER_BY * (total - all) * watched as u64
     });
@@ -178,33 +190,30 @@ pub(crate) fn replacement_advice(map: &ClusterMap, osd: OsdId) -> String {
     format!("on host {}, `ika disk ls` shows the device, and `ika disk replace {osd}` replaces it", host_of(map, osd))
 }
 
-/// The next step for the cause that [`down_cause`] gives.
-pub(crate) fn down_advice(view: &View<'_>, osd: OsdId) -> String {
-    let map = view.map.map();
-    let host = host_of(map, osd);
-    if hang(view, osd).is_some() {
-        format!("check the kernel log and the cable; {}", replacement_advice(map, osd))
-    } else if report_of(view, osd).is_some_and(|report| !report.unreachable.is_empty()) {
-        format!(
-            "check the links, and compare the MTU of host {host}, its peers and the switch ports; the OSD boots when \
-             it gets replies"
-        )
-    } else {
-        format!("check the OSD's log on host {host}; the OSD boots when the hold-down ends")
-    }
+fn hang_advice(map: &ClusterMap, osd: OsdId) -> String {
+    format!("check the kernel log and the cable; {}", replacement_advice(map, osd))
 }
 
 /// Why an OSD stays down although its process runs.
-pub(crate) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<String> {
+pub(crate) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<DownCause> {
     let map = view.map.map();
     match report_of(view, osd) {
-        _ if let Some(cause) = hang(view, osd) => Some(cause),
+        // An OSD asks to boot only after its proof, so a report of an obstacle is outdated.
+        _ if let Some(hold) = boot::current_hold(view, osd) => Some(hold),
+        _ if let Some(cause) = hang(view, osd) => Some(DownCause { cause, advice: hang_advice(map, osd) }),
         Some(report) if !report.unreachable.is_empty() => {
             let name = |peer: &OsdId| format!("osd.{peer} on host {}", host_of(map, *peer));
-            let peers: Vec<String> = report.unreachable.iter().map(name).collect();
-            Some(format!("its large heartbeats get no reply from {}; check the network and its MTU", peers.join(", ")))
+            let peers = report.unreachable.iter().map(name).collect::<Vec<_>>().join(", ");
+            Some(DownCause {
+                cause: format!("its large heartbeats get no reply from {peers}; check the network and its MTU"),
+                advice: format!(
+                    "check the links, and compare the MTU of host {}, its peers and the switch ports; the OSD boots \
+                     when it gets replies",
+                    host_of(map, osd)
+                ),
+            })
         }
-        _ => flapping::describe_hold(view.now, view.settings, view.memory, map, osd),
+        _ => None,
     }
 }
 
@@ -214,7 +223,7 @@ pub(crate) fn stuck_osds(view: &View<'_>) -> Vec<Finding> {
         let says = if state.up {
             format!("osd.{osd} on host {} is up, but {}", state.host, hang(view, *osd)?)
         } else {
-            format!("osd.{osd} on host {} is down although it runs: {}", state.host, down_cause(view, *osd)?)
+            format!("osd.{osd} on host {} is down although it runs: {}", state.host, down_cause(view, *osd)?.cause)
         };
         Some(Finding { says, evidence: Vec::new(), next: format!("ika why osd {osd}") })
     };
@@ -244,7 +253,7 @@ pub(crate) fn findings(view: &View<'_>, osd: OsdId) -> Vec<Finding> {
     }
     if let Some(cause) = hang(view, osd) {
         let says = format!("the OSD hangs: {cause}");
-        findings.push(Finding { says, evidence: Vec::new(), next: down_advice(view, osd) });
+        findings.push(Finding { says, evidence: Vec::new(), next: hang_advice(map, osd) });
     }
     let links = slow_links(view).into_iter().filter(|(from, link)| *from == osd || link.peer == osd);
     let evidence: Vec<String> = links.map(|(from, link)| describe_link(map, from, &link)).collect();

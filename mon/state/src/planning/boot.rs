@@ -4,10 +4,10 @@
 //! same at first: another process under a number that is up. The new one wins and the old one is marked down; when
 //! the *replaced* process introduces itself again, both run, and it is refused.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use map::{Change, ClusterFlags, Death, Weight};
-use types::{Epoch, Error, Result, Time, limits};
+use map::{Change, ClusterFlags, ClusterMap, Death, Weight};
+use types::{BootNonce, Epoch, Error, OsdId, Result, Time, limits};
 use wire::OsdBoot;
 
 use super::{
@@ -15,8 +15,12 @@ use super::{
     memory::{Heard, Memory},
     planner::weights,
     separation,
+    view::View,
 };
 use crate::model::{draft::Draft, entry::LogLevel, hierarchy, host_entries, settings::Settings, state::State};
+
+/// An OSD that is refused asks again every second.
+const ASKS_WITHIN: Duration = Duration::from_secs(5);
 
 /// What became of an introduction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +29,13 @@ pub(crate) enum BootOutcome {
     Up,
     /// Its predecessor goes down first; plan it again on the next map.
     Again,
+}
+
+/// Why an OSD stays down although its process runs.
+pub(crate) struct DownCause {
+    pub cause: String,
+    /// The operator's next step.
+    pub advice: String,
 }
 
 pub(crate) fn plan_boot(
@@ -52,13 +63,10 @@ pub(crate) fn plan_boot(
         draft.log(LogLevel::Info, format!("osd.{} restarted; marking its previous instance down", boot.osd));
         return Ok(BootOutcome::Again);
     }
-    if draft.map().flags.contains(ClusterFlags::NOUP)
-        || known.as_ref().is_some_and(|osd| osd.flags.contains(ClusterFlags::NOUP))
-    {
-        return Err(Error::retry(format!("osd.{} stays down while the flag noup is set", boot.osd)));
+    if let Some(hold) = hold_of(now, settings, memory, draft.map(), boot.osd, boot.nonce) {
+        memory.refused_boots.extend(known.is_some().then_some((boot.osd, (now, boot.nonce))));
+        return Err(Error::retry(format!("osd.{} stays down: {}", boot.osd, hold.cause)));
     }
-    separation::check_separated(now, memory, draft.map(), boot)?;
-    flapping::check_hold(now, settings, memory, draft.map(), boot)?;
     if known.as_ref().is_some_and(|osd| osd.nonce == boot.nonce && osd.dead_epoch == Epoch::ZERO) {
         failure::note_return(now, memory, boot.osd);
     }
@@ -87,9 +95,39 @@ pub(crate) fn plan_boot(
     memory.flapping.note_boot(now, boot.osd, known.as_ref().is_some_and(map::OsdState::is_in));
     memory.rejoined.extend(known.filter(|osd| osd.up_from > Epoch::ZERO).map(|_| (boot.osd, now)));
     memory.down_since.remove(&boot.osd);
+    memory.refused_boots.remove(&boot.osd);
     // Reports that arrived while the OSD was being marked down concern the time before this boot.
     memory.failures.remove(&boot.osd);
     Ok(BootOutcome::Up)
+}
+
+/// Why the monitors refuse a process that still asks to boot. A process that has stopped asking may be dead.
+pub(crate) fn current_hold(view: &View<'_>, osd: OsdId) -> Option<DownCause> {
+    let (_, nonce) = view.memory.refused_boots.get(&osd).filter(|(at, _)| view.now.since(*at) < ASKS_WITHIN)?;
+    hold_of(view.now, view.settings, view.memory, view.map.map(), osd, *nonce)
+}
+
+fn hold_of(
+    now: Time,
+    settings: &Settings,
+    memory: &Memory,
+    map: &ClusterMap,
+    osd: OsdId,
+    nonce: BootNonce,
+) -> Option<DownCause> {
+    const ENDS: &str = "the OSD boots when the hold-down ends";
+    let state = map.osds.get(&osd);
+    let (cause, advice) = if map.flags.contains(ClusterFlags::NOUP) {
+        ("the flag noup is set".to_owned(), "ika osd unset noup".to_owned())
+    } else if state.is_some_and(|state| state.flags.contains(ClusterFlags::NOUP)) {
+        ("it has the flag noup".to_owned(), format!("ika osd unset-group noup {osd}"))
+    } else if let Some(cause) = separation::describe_hold(now, settings, memory, map, osd, nonce) {
+        (cause, format!("check the links of host {}; {ENDS}", state?.host))
+    } else {
+        let cause = flapping::describe_hold(now, settings, memory, map, osd, nonce)?;
+        (cause, format!("check the OSD's log on host {}; {ENDS}", state?.host))
+    };
+    Some(DownCause { cause, advice })
 }
 
 fn check_boot(memory: &Memory, draft: &Draft, boot: &OsdBoot) -> Result<()> {

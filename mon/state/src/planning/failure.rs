@@ -230,6 +230,7 @@ fn forget_stale_reports(now: Time, settings: &Settings, memory: &mut Memory, map
         .patience
         .retain(|osd, patience| map.osds.contains_key(osd) && now.since(patience.since) < PATIENCE_ENDS_AFTER);
     memory.flapping.forget_old(now, map);
+    memory.refused_boots.retain(|osd, _| map.osds.contains_key(osd));
     memory.rejoined.retain(|_, at| now.since(*at) < REJOINED_FOR);
     memory.failures.retain(|target, reports| {
         reports

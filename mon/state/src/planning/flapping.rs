@@ -16,8 +16,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use map::ClusterMap;
-use types::{BootNonce, Error, OsdId, Result, Time};
-use wire::{ClusterDigest, OsdBoot, PgStateFlags};
+use types::{BootNonce, OsdId, Time};
+use wire::{ClusterDigest, PgStateFlags};
 
 use super::{memory::Memory, view::fresh_digest};
 use crate::model::settings::Settings;
@@ -87,15 +87,16 @@ impl Flapping {
     }
 }
 
-/// Describes the hold-down of an OSD, if one is in force.
+/// Describes the hold-down of this process, if one is in force.
 pub(crate) fn describe_hold(
     now: Time,
     settings: &Settings,
     memory: &Memory,
     map: &ClusterMap,
     osd: OsdId,
+    nonce: BootNonce,
 ) -> Option<String> {
-    let history = memory.flapping.history_if_flapping(map, osd)?;
+    let history = memory.flapping.history_if_flapping(map, osd).filter(|history| history.nonce == nonce)?;
     let doublings = history.failures - FREE_FAILURES - 1;
     let hold = HOLD_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(HOLD_MAX);
     let down_for = now.since(history.since);
@@ -110,7 +111,7 @@ pub(crate) fn describe_hold(
 }
 
 /// Whether a PG is unavailable. The statistics do not say which OSD it lacks, so any such PG ends every hold-down.
-fn may_be_needed(map: &ClusterMap, digest: &ClusterDigest, down_for: Duration) -> bool {
+pub(super) fn may_be_needed(map: &ClusterMap, digest: &ClusterDigest, down_for: Duration) -> bool {
     let states = || digest.pg_states.iter().filter(|(_, count)| *count > 0);
     let lacks_osds = |state: PgStateFlags| {
         [PgStateFlags::PEERED, PgStateFlags::DOWN, PgStateFlags::INCOMPLETE].iter().any(|flag| state.contains(*flag))
@@ -123,19 +124,4 @@ fn may_be_needed(map: &ClusterMap, digest: &ClusterDigest, down_for: Duration) -
         || digest.unfound_objects > 0
         || states().any(|(state, _)| lacks_osds(*state))
         || (active < total && down_for >= PEERED_WITHIN)
-}
-
-/// Refuses the boot of a process that is held down.
-pub(crate) fn check_hold(
-    now: Time,
-    settings: &Settings,
-    memory: &Memory,
-    map: &ClusterMap,
-    boot: &OsdBoot,
-) -> Result<()> {
-    let is_same_process = memory.flapping.0.get(&boot.osd).is_some_and(|history| history.nonce == boot.nonce);
-    match describe_hold(now, settings, memory, map, boot.osd).filter(|_| is_same_process) {
-        Some(hold) => Err(Error::retry(format!("osd.{} stays down: {hold}", boot.osd))),
-        None => Ok(()),
-    }
 }

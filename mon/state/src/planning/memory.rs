@@ -110,6 +110,8 @@ pub(crate) struct Memory {
     pub failure_wave: Option<(Time, Time)>,
     /// OSDs that stay down although they live.
     pub kept_down: BTreeMap<OsdId, KeptDown>,
+    /// When the boot of each OSD of the map was last refused, and which process asked.
+    pub refused_boots: BTreeMap<OsdId, (Time, BootNonce)>,
     /// How much longer than others an OSD may be silent, since when.
     pub patience: BTreeMap<OsdId, Patience>,
     pub flapping: Flapping,

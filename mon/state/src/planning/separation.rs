@@ -2,8 +2,8 @@
 //!
 //! What one host sends to another may be lost while everything else works. Then the OSDs of both report each other, and one
 //! host's word is not enough against another one where there are more (`failure.rs`). When that lasts, the side that is
-//! worse connected is marked down, and stays down for a while although its processes introduce themselves again: nobody can
-//! tell from here whether the loss has ended, and to try each time would stop writes each time.
+//! worse connected is marked down, and stays down for a while although its processes ask to boot. The loss may return, or
+//! their proof may not cover the peers that reported them, and each new attempt could stop writes again.
 //!
 //! Owns: which side goes, and for how long. Does not know: who is dead; whoever is reported by enough is gone already.
 //!
@@ -11,15 +11,16 @@
 //! 1. All that decides is in the map and in the reports, so the same situation gives the same side.
 //! 2. One pair is decided at a time: whom the next one concerns is seen anew without those that went.
 //! 3. Nobody is kept down because of OSDs that are down themselves.
+//! 4. From release 4 on, no OSD is kept down while a PG may need it. It asks to boot only after the other members of its
+//!    PGs have replied, so it blocks no write.
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
 use map::{ClusterFlags, ClusterMap, Death};
-use types::{BootNonce, Error, OsdId, Result, Time};
-use wire::OsdBoot;
+use types::{BootNonce, OsdId, Release, Result, Time};
 
-use super::{failure::plan_down, memory::Memory};
-use crate::model::draft::Draft;
+use super::{failure::plan_down, flapping::may_be_needed, memory::Memory, view::fresh_digest};
+use crate::model::{draft::Draft, settings::Settings};
 
 /// So long a report must stand before a single host's word counts: twice the usual grace. Enough others have long spoken by
 /// then if the reported OSD is dead.
@@ -29,6 +30,7 @@ const LASTS: Duration = Duration::from_secs(8);
 const HEARD_WITHIN: Duration = Duration::from_secs(4);
 /// How long the side that went stays down the first time; twice as long each further time, up to the longest.
 const KEPT_DOWN_FIRST: Duration = Duration::from_secs(60);
+/// The longest time for which an OSD is held down after it could not exchange heartbeats with another host.
 const KEPT_DOWN_MAX: Duration = Duration::from_secs(600);
 /// After so long without another time it begins anew.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(1200);
@@ -88,21 +90,29 @@ pub(crate) fn plan_separated(now: Time, memory: &mut Memory, draft: &mut Draft) 
     Ok(())
 }
 
-/// Refuses an OSD that must stay down for now.
-pub(crate) fn check_separated(now: Time, memory: &Memory, map: &ClusterMap, boot: &OsdBoot) -> Result<()> {
-    let osd = boot.osd;
+/// Describes the hold-down of this process, if one is in force.
+pub(crate) fn describe_hold(
+    now: Time,
+    settings: &Settings,
+    memory: &Memory,
+    map: &ClusterMap,
+    osd: OsdId,
+    nonce: BootNonce,
+) -> Option<String> {
     // Who was restarted may have been moved or mended.
-    let kept = memory.kept_down.get(&osd).filter(|kept| now < kept.until && kept.nonce == boot.nonce);
-    let Some(kept) = kept else { return Ok(()) };
-    if !kept.from.iter().any(|other| is_up(map, *other)) {
-        return Ok(());
+    let kept = memory.kept_down.get(&osd).filter(|kept| now < kept.until && kept.nonce == nonce)?;
+    let rest = kept.until.since(now);
+    let is_needed = map.daemons_support(Release::FOURTH)
+        && fresh_digest(now, memory, settings).is_some_and(|digest| may_be_needed(map, digest, kept.lasts - rest));
+    if is_needed || !kept.from.iter().any(|other| is_up(map, *other)) {
+        return None;
     }
     let names: Vec<String> = kept.from.iter().map(|other| format!("osd.{other}")).collect();
-    Err(Error::retry(format!(
-        "osd.{osd} stays down for {} more seconds: it could not exchange heartbeats with {}; check the network between them",
-        kept.until.since(now).as_secs() + 1,
-        names.join(", ")
-    )))
+    Some(format!(
+        "it could not exchange heartbeats with {}, and is held down for {} more seconds unless it is restarted",
+        names.join(", "),
+        rest.as_secs().max(1)
+    ))
 }
 
 fn is_up(map: &ClusterMap, osd: OsdId) -> bool {

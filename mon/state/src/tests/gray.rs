@@ -142,6 +142,19 @@ impl Cluster {
         panic!("osd.{osd} stays up");
     }
 
+    /// Only osd.0 reports this OSD, until it is down.
+    fn separate(&mut self, osd: u32) {
+        let (reporter, target) = (OsdId(0), OsdId(osd));
+        let nonce = self.rig.map().osds[&target].nonce;
+        let is_down = (0..10).any(|_| {
+            let failure = OsdFailure { reporter, target, nonce, evidence: FailureEvidence::Silent(7 * SECOND) };
+            self.rig.ask(EntityName::osd(reporter), ControlRequest::Failure(failure));
+            self.pass(1);
+            !self.rig.map().is_up(target)
+        });
+        assert!(is_down, "osd.{osd} stays up");
+    }
+
     /// The seconds until the first process of an OSD is admitted.
     fn hold(&mut self, osd: u32) -> u32 {
         let mut seconds = 0;
@@ -210,6 +223,7 @@ fn the_hold_down_grows_and_ends_with_a_restart_or_a_quiet_time() {
     let mut cluster = Cluster::new();
     assert_eq!(cluster.flap(3, 5), [0, 0, 15, 30, 60]);
     cluster.fail(3);
+    assert!(!cluster.boots(3, 1));
     for line in ["health detail", "why osd 3"] {
         assert!(cluster.ask(line).contains("it has failed 6 times in a row, and is held down for 120 more seconds"));
     }
@@ -269,6 +283,44 @@ fn an_osd_that_a_pg_may_need_is_not_held_down() {
     cluster.pg_state = None;
     cluster.pass(60);
     assert_eq!(cluster.flap(3, 4), [0; 4], "the state of the PGs is unknown");
+}
+
+#[test]
+fn a_separated_osd_is_held_down_only_while_no_pg_needs_it_or_it_cannot_prove_its_links() {
+    for (rig, state, holds) in [
+        (Rig::new(), PgStateFlags::ACTIVE, [60, 120]),
+        (Rig::new(), PgStateFlags::PEERED, [0, 0]),
+        (Rig::new(), PgStateFlags::PEERING, [10, 10]),
+        (Rig::of_first_release(), PgStateFlags::PEERED, [60, 120]),
+    ] {
+        let mut cluster = Cluster::of(rig);
+        cluster.pg_state = Some(state);
+        for hold in holds {
+            cluster.separate(3);
+            assert_eq!(cluster.hold(3), hold, "{state}");
+        }
+    }
+}
+
+#[test]
+fn why_and_health_name_each_reason_for_a_refused_boot_while_the_osd_asks() {
+    let separated = "it could not exchange heartbeats with osd.0, and is held down for 60 more seconds";
+    for (command, cause, advice) in [
+        (None, separated, "check the links of host h3"),
+        (Some("osd set noup"), "the flag noup is set", "ika osd unset noup"),
+        (Some("osd set-group noup 3"), "it has the flag noup", "ika osd unset-group noup 3"),
+    ] {
+        let mut cluster = Cluster::new();
+        if let Some(command) = command {
+            cluster.ask(command);
+        }
+        cluster.separate(3);
+        assert!(!cluster.boots(3, 1));
+        let (health, why) = (cluster.ask("health detail"), cluster.ask("why osd 3"));
+        assert!(health.contains(cause) && why.contains(cause) && why.contains(advice), "{health}\n{why}");
+        cluster.pass(5);
+        assert!(cluster.ask("why osd 3").contains("it is not responding on host h3"));
+    }
 }
 
 #[test]
@@ -364,12 +416,15 @@ fn stalls_name_nothing_and_move_nothing_unless_other_devices_work_without_any() 
     assert_eq!(cluster.rig.map().epoch, epoch);
 }
 
-/// Each OSD reports this many slow heartbeats to each peer.
+/// Each OSD reports this many slow heartbeats to each peer, for 20 s.
 fn report_links(cluster: &mut Cluster, slow_pings: impl Fn(u32, u32) -> u32) {
-    report_delayed_links(cluster, 0, slow_pings);
+    for _ in 0..=10 {
+        cluster.pass(2);
+        report_delayed_links(cluster, 0, &slow_pings);
+    }
 }
 
-/// Like [`report_links`], and osd.3 was itself delayed in this many rounds.
+/// One round of [`report_links`], and osd.3 was itself delayed in this many rounds.
 fn report_delayed_links(cluster: &mut Cluster, delayed_rounds: u32, slow_pings: impl Fn(u32, u32) -> u32) {
     for osd in 0..OSDS {
         let mut report = FaultReport::default();
@@ -426,6 +481,19 @@ fn the_links_of_a_host_are_judged_together() {
         }
     });
     assert!(cluster.ask("health detail").contains("often slow to and from h3\""), "one link is the worst by chance");
+}
+
+#[test]
+fn the_sum_of_a_host_counts_only_after_the_other_links_have_had_time_to_show_a_loss() {
+    let mut cluster = Cluster::new();
+    let slow_pings = |osd, _| if osd == 3 { 4 } else { 0 };
+    for _ in 0..2 {
+        report_delayed_links(&mut cluster, 0, slow_pings);
+        assert!(!cluster.ask("health detail").contains("OSD_SLOW_PING_TIME_BACK"));
+        report_links(&mut cluster, slow_pings);
+        assert!(cluster.ask("health detail").contains("often slow to and from h3\""));
+        cluster.pass(6);
+    }
 }
 
 #[test]
