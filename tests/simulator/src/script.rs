@@ -20,6 +20,7 @@ use wire::{
 
 use crate::{
     DeviceFault, Place, Profile, Recorder, Scenario, audit,
+    figures::ReportedStates,
     scenario::{MAPS_KEPT, STRIPE_UNIT},
     unchecked,
     world::{Happening, Letter, Node, World},
@@ -152,7 +153,7 @@ impl Script {
             session: 0,
             client_map: None,
         };
-        script.world.stage.queue.schedule_after(Duration::from_secs(1), Happening::ManagerReports);
+        script.world.stage.queue.schedule_after(Duration::from_secs(1), Happening::ManagerReports(ReportedStates::All));
         script.wait_until_healed();
         script
     }

@@ -158,7 +158,7 @@ pub(crate) enum Happening {
     Restart(Node),
     Heal(Node, Node),
     Found,
-    ManagerReports,
+    ManagerReports(figures::ReportedStates),
     OperatorWaits {
         sequence: u64,
     },
@@ -458,7 +458,7 @@ impl World {
             Happening::Heal(from, to) => self.stage.network.heal(&from, &to),
             Happening::Found => self.found(),
             Happening::OperatorWaits { sequence } => self.operator.ask_again(&mut self.stage, sequence),
-            Happening::ManagerReports => figures::report(&mut self.stage, &self.osds),
+            Happening::ManagerReports(states) => figures::report(&mut self.stage, &self.osds, states),
             Happening::DiskRollsBack => self.roll_back(),
             Happening::FaultsEnd if self.stage.now() < self.rollback.ends_at => {
                 self.stage.queue.schedule_at(self.rollback.ends_at, Happening::FaultsEnd);
@@ -508,7 +508,9 @@ impl World {
             self.stage.queue.schedule_after(faults_for, Happening::FaultsEnd);
             self.plan_fault();
             if self.scenario.profile.has_operator() || self.scenario.profile.is_overload() {
-                self.stage.queue.schedule_after(LOOK_EVERY, Happening::ManagerReports);
+                self.stage
+                    .queue
+                    .schedule_after(LOOK_EVERY, Happening::ManagerReports(figures::ReportedStates::Diverged));
             }
             return;
         }

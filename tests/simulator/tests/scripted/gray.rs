@@ -94,6 +94,35 @@ fn an_idle_cluster_finds_a_wrong_mtu_and_a_restart_does_not_hide_it() {
 }
 
 #[test]
+fn an_osd_behind_a_repaired_link_is_held_down_only_until_a_pg_needs_it() {
+    let mut script = Script::replicated(3);
+    script.command("osd pool set p min_size 2");
+    let [one, other, third] = script.acting()[..] else { panic!("the pool has three replicas") };
+    script.cut(one, other, Duration::from_secs(20));
+    script.pass(Duration::from_secs(25));
+    let victim = if script.map().is_up(one) { other } else { one };
+    let why = script.output(&format!("why osd {victim}"));
+    assert!(why.contains("although it runs: it could not exchange heartbeats with"), "{why}");
+    script.kill(third);
+    assert!(complete(&mut script, &write()) <= WAIT_MAX);
+}
+
+#[test]
+fn a_pg_that_needs_an_osd_does_not_bring_it_back_while_its_link_is_broken() {
+    let mut script = Script::replicated(3);
+    script.command("osd pool set p min_size 2");
+    let [one, other, third] = script.acting()[..] else { panic!("the pool has three replicas") };
+    script.cut(one, other, FAULT_LASTS);
+    script.pass(Duration::from_secs(25));
+    script.kill(third);
+    script.pass(Duration::from_secs(5));
+    let epoch = script.map().epoch();
+    script.pass(Duration::from_secs(80));
+    assert_eq!((script.map().epoch(), script.acting().len()), (epoch, 1));
+    script.wait_for(PgStateFlags::ACTIVE);
+}
+
+#[test]
 fn an_osd_whose_reads_hang_serves_while_a_pg_needs_it() {
     let mut script = Script::replicated(2);
     script.write("o", "data");
@@ -210,7 +239,8 @@ fn a_lossy_link_is_named_within_a_minute_and_changes_nothing_in_the_map() {
 #[test]
 fn loss_on_all_links_names_no_host() {
     // The first half minute is the hardest, and each delay gives it other losses.
-    for (delay, steps) in [(0, 12), (1, 4), (2, 4), (3, 4), (4, 4), (5, 4)] {
+    for delay in 0..tests_kit::count(6, 100) {
+        let steps = if delay == 0 { 12 } else { 4 };
         let mut script = Script::replicated(3);
         script.pass(Duration::from_secs(delay));
         let before = script.map();

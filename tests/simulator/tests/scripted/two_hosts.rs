@@ -78,8 +78,19 @@ impl Trial {
         }
     }
 
+    /// The rest of the longest hold-down that the monitors announce. It can outlast the wait for a clean PG.
+    fn hold_down_seconds(&mut self) -> u32 {
+        let rest_of = |osd| {
+            let why = self.script.output(&format!("why osd {osd}"));
+            let (seconds, _) = why.split_once("is held down for ")?.1.split_once(' ')?;
+            Some(seconds.parse().expect("a number of seconds"))
+        };
+        (0..2 * self.osds_each).filter_map(rest_of).max().unwrap_or_default()
+    }
+
     fn finish(mut self) {
         self.script.pass(60 * SECOND);
+        (0..self.hold_down_seconds()).for_each(|_| self.script.pass(SECOND));
         self.script.wait_until_healed();
         let log = self.script.read("log").expect("the log exists");
         self.check_log(&log, self.acknowledged.len());
