@@ -120,7 +120,8 @@ fn hold_of(
     let (cause, advice) = if map.flags.contains(ClusterFlags::NOUP) {
         ("the flag noup is set".to_owned(), "ika osd unset noup".to_owned())
     } else if state.is_some_and(|state| state.flags.contains(ClusterFlags::NOUP)) {
-        ("it has the flag noup".to_owned(), format!("ika osd unset-group noup {osd}"))
+        // `ika why osd` lists the flags of an OSD, with the command that clears them.
+        ("it has the flag noup".to_owned(), String::new())
     } else if let Some(cause) = separation::describe_hold(now, settings, memory, map, osd, nonce) {
         (cause, format!("check the links of host {}; {ENDS}", state?.host))
     } else {

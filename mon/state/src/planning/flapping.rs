@@ -100,7 +100,8 @@ pub(crate) fn describe_hold(
     let doublings = history.failures - FREE_FAILURES - 1;
     let hold = HOLD_FIRST.saturating_mul(2_u32.saturating_pow(doublings)).min(HOLD_MAX);
     let down_for = now.since(history.since);
-    if down_for >= hold || may_be_needed(map, fresh_digest(now, memory, settings)?, down_for) {
+    let needs_all_replicas = map.pools.values().any(|pool| pool.size <= pool.write_min_size());
+    if down_for >= hold || needs_all_replicas || may_be_needed(map, fresh_digest(now, memory, settings), down_for) {
         return None;
     }
     Some(format!(
@@ -110,8 +111,9 @@ pub(crate) fn describe_hold(
     ))
 }
 
-/// Whether a PG is unavailable. The statistics do not say which OSD it lacks, so any such PG ends every hold-down.
-pub(super) fn may_be_needed(map: &ClusterMap, digest: &ClusterDigest, down_for: Duration) -> bool {
+/// Whether a PG may be unavailable. The statistics do not say which OSD it lacks, so any such PG ends every hold-down.
+pub(super) fn may_be_needed(map: &ClusterMap, digest: Option<&ClusterDigest>, down_for: Duration) -> bool {
+    let Some(digest) = digest else { return true };
     let states = || digest.pg_states.iter().filter(|(_, count)| *count > 0);
     let lacks_osds = |state: PgStateFlags| {
         [PgStateFlags::PEERED, PgStateFlags::DOWN, PgStateFlags::INCOMPLETE].iter().any(|flag| state.contains(*flag))
@@ -120,8 +122,7 @@ pub(super) fn may_be_needed(map: &ClusterMap, digest: &ClusterDigest, down_for: 
         states().filter(|(state, _)| state.contains(PgStateFlags::ACTIVE) && !state.contains(PgStateFlags::STALE));
     let active: u64 = active.map(|(_, count)| u64::from(*count)).sum();
     let total: u64 = map.pools.values().map(|pool| u64::from(pool.pg_num)).sum();
-    map.pools.values().any(|pool| pool.size <= pool.write_min_size())
-        || digest.unfound_objects > 0
+    digest.unfound_objects > 0
         || states().any(|(state, _)| lacks_osds(*state))
         || (active < total && down_for >= PEERED_WITHIN)
 }

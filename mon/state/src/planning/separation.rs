@@ -11,8 +11,8 @@
 //! 1. All that decides is in the map and in the reports, so the same situation gives the same side.
 //! 2. One pair is decided at a time: whom the next one concerns is seen anew without those that went.
 //! 3. Nobody is kept down because of OSDs that are down themselves.
-//! 4. From release 4 on, no OSD is kept down while a PG may need it. It asks to boot only after the other members of its
-//!    PGs have replied, so it blocks no write.
+//! 4. An OSD that proves its links before it asks to boot (decision 0560) is kept down only while the manager's statistics
+//!    show that every PG can do without it.
 
 use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 
@@ -102,8 +102,12 @@ pub(crate) fn describe_hold(
     // Who was restarted may have been moved or mended.
     let kept = memory.kept_down.get(&osd).filter(|kept| now < kept.until && kept.nonce == nonce)?;
     let rest = kept.until.since(now);
-    let is_needed = map.daemons_support(Release::FOURTH)
-        && fresh_digest(now, memory, settings).is_some_and(|digest| may_be_needed(map, digest, kept.lasts - rest));
+    // The proof of an OSD leaves out the peers that have `nodown`.
+    let has_nodown = |other: &OsdId| {
+        map.osds.get(other).is_some_and(|state| map.flags.with(state.flags).contains(ClusterFlags::NODOWN))
+    };
+    let has_proof = map.daemons_support(Release::FOURTH) && !kept.from.iter().any(has_nodown);
+    let is_needed = has_proof && may_be_needed(map, fresh_digest(now, memory, settings), kept.lasts - rest);
     if is_needed || !kept.from.iter().any(|other| is_up(map, *other)) {
         return None;
     }

@@ -287,17 +287,23 @@ fn an_osd_that_a_pg_may_need_is_not_held_down() {
 
 #[test]
 fn a_separated_osd_is_held_down_only_while_no_pg_needs_it_or_it_cannot_prove_its_links() {
-    for (rig, state, holds) in [
-        (Rig::new(), PgStateFlags::ACTIVE, [60, 120]),
-        (Rig::new(), PgStateFlags::PEERED, [0, 0]),
-        (Rig::new(), PgStateFlags::PEERING, [10, 10]),
-        (Rig::of_first_release(), PgStateFlags::PEERED, [60, 120]),
+    let (active, peered) = (Some(PgStateFlags::ACTIVE), Some(PgStateFlags::PEERED));
+    for (rig, command, state, holds) in [
+        (Rig::new(), "health", active, [60, 120]),
+        (Rig::new(), "osd pool set p min_size 3", active, [60, 120]),
+        (Rig::new(), "health", peered, [0, 0]),
+        (Rig::new(), "health", Some(PgStateFlags::PEERING), [10, 10]),
+        (Rig::new(), "health", None, [0, 0]),
+        (Rig::new(), "osd set-group nodown 0", peered, [60, 120]),
+        (Rig::of_first_release(), "health", peered, [60, 120]),
     ] {
         let mut cluster = Cluster::of(rig);
-        cluster.pg_state = Some(state);
+        cluster.ask(command);
+        cluster.pg_state = state;
+        cluster.pass(60);
         for hold in holds {
             cluster.separate(3);
-            assert_eq!(cluster.hold(3), hold, "{state}");
+            assert_eq!(cluster.hold(3), hold, "{command}, {state:?}");
         }
     }
 }
