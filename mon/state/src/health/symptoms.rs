@@ -197,24 +197,24 @@ fn hang_advice(map: &ClusterMap, osd: OsdId) -> String {
 /// Why an OSD stays down although its process runs.
 pub(crate) fn down_cause(view: &View<'_>, osd: OsdId) -> Option<DownCause> {
     let map = view.map.map();
-    match report_of(view, osd) {
-        // An OSD asks to boot only after its proof, so a report of an obstacle is outdated.
-        _ if let Some(hold) = boot::current_hold(view, osd) => Some(hold),
-        _ if let Some(cause) = hang(view, osd) => Some(DownCause { cause, advice: hang_advice(map, osd) }),
-        Some(report) if !report.unreachable.is_empty() => {
-            let name = |peer: &OsdId| format!("osd.{peer} on host {}", host_of(map, *peer));
-            let peers = report.unreachable.iter().map(name).collect::<Vec<_>>().join(", ");
-            Some(DownCause {
-                cause: format!("its large heartbeats get no reply from {peers}; check the network and its MTU"),
-                advice: format!(
-                    "check the links, and compare the MTU of host {}, its peers and the switch ports; the OSD boots \
-                     when it gets replies",
-                    host_of(map, osd)
-                ),
-            })
-        }
-        _ => None,
+    // An OSD asks to boot only after its proof, so a report of an obstacle is then outdated.
+    if let Some(hold) = boot::current_hold(view, osd) {
+        return Some(hold);
     }
+    if let Some(cause) = hang(view, osd) {
+        return Some(DownCause { cause, advice: hang_advice(map, osd) });
+    }
+    let report = report_of(view, osd).filter(|report| !report.unreachable.is_empty())?;
+    let name = |peer: &OsdId| format!("osd.{peer} on host {}", host_of(map, *peer));
+    let peers = report.unreachable.iter().map(name).collect::<Vec<_>>().join(", ");
+    Some(DownCause {
+        cause: format!("its large heartbeats get no reply from {peers}; check the network and its MTU"),
+        advice: format!(
+            "check the links, and compare the MTU of host {}, its peers and the switch ports; the OSD boots when it \
+             gets replies",
+            host_of(map, osd)
+        ),
+    })
 }
 
 /// The OSDs that hang, or that run but stay down, for `ika why slow`: clients have waited for each of them.

@@ -25,7 +25,10 @@ use map::{Change, ClusterFlags, ClusterMap, OsdState, Weight};
 use types::{OsdId, Release, Result, StoreUsage, Time};
 use wire::{ClusterDigest, PgStateFlags};
 
-use super::{movement, out, slow, symptoms, usage, view::View};
+use super::{
+    movement, out, pins, slow, symptoms, usage,
+    view::{View, has_flag},
+};
 use crate::model::{draft::Draft, entry::LogLevel};
 
 /// How long a device must stay slow after its OSD has lost its primary affinity. Also the pause after an obstacle.
@@ -106,10 +109,6 @@ pub(crate) fn plan_drain(drains: &mut Drains, view: &View<'_>, draft: &mut Draft
         }
     }
     Ok(())
-}
-
-pub(super) fn has_flag(map: &ClusterMap, osd: OsdId, flag: ClusterFlags) -> bool {
-    map.flags.contains(flag) || map.osds.get(&osd).is_some_and(|state| state.flags.contains(flag))
 }
 
 /// The manager keeps naming a device for a while after it has recovered, so its latest cost decides.

@@ -21,6 +21,7 @@ use super::{
     cluster_network,
     memory::{Heard, Memory, Report},
     separation,
+    view::has_flag,
 };
 use crate::model::{draft::Draft, entry::LogLevel, settings::Settings};
 
@@ -193,8 +194,7 @@ pub(crate) fn plan_farewell(memory: &mut Memory, draft: &mut Draft, osd: OsdId, 
 /// The witness beside an OSD saw its process end.
 pub(crate) fn plan_death(memory: &mut Memory, draft: &mut Draft, osd: OsdId, nonce: BootNonce) -> Result<()> {
     let map = draft.map();
-    let is_held = map.osds.get(&osd).is_some_and(|state| map.flags.with(state.flags).contains(ClusterFlags::NODOWN));
-    let counts = is_unproven(map, osd, nonce) && !is_held;
+    let counts = is_unproven(map, osd, nonce) && !has_flag(map, osd, ClusterFlags::NODOWN);
     if counts { plan_down(memory, draft, osd, Death::Proven, "its process died") } else { Ok(()) }
 }
 

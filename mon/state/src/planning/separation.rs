@@ -19,7 +19,12 @@ use std::{cmp::Reverse, collections::BTreeSet, time::Duration};
 use map::{ClusterFlags, ClusterMap, Death};
 use types::{BootNonce, OsdId, Release, Result, Time};
 
-use super::{failure::plan_down, flapping::may_be_needed, memory::Memory, view::fresh_digest};
+use super::{
+    failure::plan_down,
+    flapping::may_be_needed,
+    memory::Memory,
+    view::{fresh_digest, has_flag},
+};
 use crate::model::{draft::Draft, settings::Settings};
 
 /// So long a report must stand before a single host's word counts: twice the usual grace. Enough others have long spoken by
@@ -103,9 +108,7 @@ pub(crate) fn describe_hold(
     let kept = memory.kept_down.get(&osd).filter(|kept| now < kept.until && kept.nonce == nonce)?;
     let rest = kept.until.since(now);
     // The proof of an OSD leaves out the peers that have `nodown`.
-    let has_nodown = |other: &OsdId| {
-        map.osds.get(other).is_some_and(|state| map.flags.with(state.flags).contains(ClusterFlags::NODOWN))
-    };
+    let has_nodown = |other: &OsdId| has_flag(map, *other, ClusterFlags::NODOWN);
     let has_proof = map.daemons_support(Release::FOURTH) && !kept.from.iter().any(has_nodown);
     let is_needed = has_proof && may_be_needed(map, fresh_digest(now, memory, settings), kept.lasts - rest);
     if is_needed || !kept.from.iter().any(|other| is_up(map, *other)) {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use map::PublishedMap;
-use types::{EntityName, Error, MonId, PgId, PoolId, Result, Time};
+use map::{ClusterFlags, ClusterMap, PublishedMap};
+use types::{EntityName, Error, MonId, OsdId, PgId, PoolId, Result, Time};
 use wire::{ClusterDigest, PgStateFlags};
 
 use super::memory::Memory;
@@ -100,7 +100,7 @@ pub(crate) fn fresh_digest<'m>(now: Time, memory: &'m Memory, settings: &Setting
 }
 
 /// The pool of this name.
-pub(crate) fn pool_by_name<'m>(map: &'m map::ClusterMap, name: &str) -> Result<&'m std::sync::Arc<map::Pool>> {
+pub(crate) fn pool_by_name<'m>(map: &'m ClusterMap, name: &str) -> Result<&'m std::sync::Arc<map::Pool>> {
     map.pools.values().find(|pool| pool.name == name).ok_or_else(|| {
         let names = map.pools.values().map(|pool| pool.name.as_str());
         match crate::model::suggest::nearest(name, names) {
@@ -110,8 +110,13 @@ pub(crate) fn pool_by_name<'m>(map: &'m map::ClusterMap, name: &str) -> Result<&
     })
 }
 
+/// Whether the flag is set for the cluster or for this OSD.
+pub(super) fn has_flag(map: &ClusterMap, osd: OsdId, flag: ClusterFlags) -> bool {
+    map.flags.contains(flag) || map.osds.get(&osd).is_some_and(|state| state.flags.contains(flag))
+}
+
 /// The name of a pool, or its number when it is gone.
-pub(crate) fn pool_name(map: &map::ClusterMap, id: PoolId) -> String {
+pub(crate) fn pool_name(map: &ClusterMap, id: PoolId) -> String {
     map.pools.get(&id).map_or_else(|| id.to_string(), |pool| pool.name.clone())
 }
 

@@ -309,6 +309,19 @@ fn a_separated_osd_is_held_down_only_while_no_pg_needs_it_or_it_cannot_prove_its
 }
 
 #[test]
+fn a_separated_osd_is_admitted_after_its_restart_or_the_failure_of_its_peer() {
+    let mut cluster = Cluster::new();
+    cluster.separate(3);
+    assert!(!cluster.boots(3, 1));
+    assert!(cluster.boots(3, 2));
+
+    cluster.separate(3);
+    assert!(!cluster.boots(3, 2));
+    cluster.fail(0);
+    assert!(cluster.boots(3, 2));
+}
+
+#[test]
 fn why_and_health_name_each_reason_for_a_refused_boot_while_the_osd_asks() {
     let separated = "it could not exchange heartbeats with osd.0, and is held down for 60 more seconds";
     for (command, cause, advice) in [

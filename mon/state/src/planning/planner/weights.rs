@@ -18,7 +18,10 @@ use crate::{
         hierarchy,
         state::State,
     },
-    planning::{drain, movement, out, slow, usage, view::View},
+    planning::{
+        movement, out, slow, usage,
+        view::{View, has_flag},
+    },
 };
 
 const HOLDING_FLAGS: [ClusterFlags; 5] = [
@@ -83,7 +86,7 @@ pub(super) fn plan(view: &View<'_>, draft: &mut Draft) -> Result<()> {
         let state = &map.osds[&osd];
         let is_nearfull = !fits(usage.used_bytes, usage.total_bytes, map.full_ratios.nearfull_permille);
         let is_candidate = lowered.contains_key(&osd) || (is_nearfull && state.weight == Weight::ONE);
-        let is_held = slow.contains_key(&osd) || HOLDING_FLAGS.into_iter().any(|flag| drain::has_flag(map, osd, flag));
+        let is_held = slow.contains_key(&osd) || HOLDING_FLAGS.into_iter().any(|flag| has_flag(map, osd, flag));
         if !is_candidate || !state.up || is_held {
             continue;
         }
