@@ -151,6 +151,7 @@ pub(super) fn apply(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         choose_tries::plan(draft)?;
         let arriving = hosts::arriving(&before, draft.map(), &moved);
         pins::keep_placement(draft, &before, &arriving)?;
+        pins::plan_broken_upmaps(draft)?;
         let changes = draft.changes_since(&checkpoint);
         let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
         if !outages.is_empty() {

@@ -6,7 +6,10 @@ use super::{
     Arguments, CommandAnswer, Draft, Handler, View, dry_run,
     table::{CONFIRM, CommandSpec, DRY_RUN, DryRun},
 };
-use crate::{model::availability, planning::shared_devices};
+use crate::{
+    model::availability,
+    planning::{pins, shared_devices},
+};
 
 /// The result of a changing command.
 pub(crate) enum Executed {
@@ -43,6 +46,10 @@ pub(crate) fn execute(
     }
     let (checkpoint, before) = (draft.checkpoint(), draft.map().clone());
     let answer = change(view, draft, arguments)?;
+    // A round can hold many commands of the balancer, and none of them needs this pass over all upmaps.
+    if !pins::has_same_inputs(&before, draft.map()) {
+        pins::plan_broken_upmaps(draft)?;
+    }
     let changes = draft.changes_since(&checkpoint);
     let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
     if is_dry_run {

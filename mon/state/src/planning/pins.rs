@@ -134,7 +134,7 @@ fn remove_upmaps(draft: &mut Draft, pg: PgId) -> Result<()> {
 }
 
 /// Whether CRUSH gives every PG the same OSDs in both maps.
-fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
+pub(crate) fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
     let weight = |(id, osd): (&OsdId, &OsdState)| (*id, osd.weight);
     let pool = |pool: &Arc<Pool>| (pool.id, [pool.size, pool.crush_rule, pool.pgp_num]);
     (Arc::ptr_eq(&old.crush, &new.crush) || old.crush == new.crush)
@@ -143,6 +143,9 @@ fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
 }
 
 /// Removes the upmaps that the draft turns against their pool's rule. An upmap that the operator set against it stays.
+///
+/// Each round ends with this step. Code that predicts where a draft puts the data must take it first, because a PG that
+/// loses its upmap moves to other OSDs.
 pub(crate) fn plan_broken_upmaps(draft: &mut Draft) -> Result<()> {
     let old = Arc::clone(draft.base());
     if (old.pg_upmap.is_empty() && old.pg_upmap_items.is_empty()) || has_same_inputs(&old, draft.map()) {

@@ -138,6 +138,12 @@ impl Projection {
         Ok(projection)
     }
 
+    /// Removes the pins that the draft breaks, and projects the result.
+    fn of_draft(view: &View<'_>, draft: &mut Draft) -> Result<Self> {
+        pins::plan_broken_upmaps(draft)?;
+        Self::of(view, draft.map())
+    }
+
     /// The OSDs that hold more than in `before`, with all their bytes.
     fn receivers(&self, before: &Self) -> Vec<(OsdId, u64)> {
         let all = self.bytes.iter().map(|(osd, bytes)| (*osd, *bytes));

@@ -112,12 +112,12 @@ fn raise(view: &View<'_>, draft: &mut Draft, pools: Vec<Pool>, size: u32, lacks_
         pools::resize(view, draft, pool, size)?;
     }
     choose_tries::plan(draft)?;
+    let receivers = Projection::of_draft(view, draft)?.receivers(&Projection::of(view, &before)?);
     shared_devices::check_changes(view, draft, &checkpoint)?;
     let outages = availability::outages(&before, draft.map(), draft.changes_since(&checkpoint), size)?;
     if !outages.is_empty() {
         return Err(Error::invalid(availability::describe(&outages)));
     }
-    let receivers = Projection::of(view, draft.map())?.receivers(&Projection::of(view, &before)?);
     let is_requested = record.stated && record.goal > Goal::None;
     check_room(view, &receivers, is_requested)?;
     if !is_requested {

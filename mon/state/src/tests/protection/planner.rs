@@ -90,6 +90,41 @@ fn a_small_disk_gets_no_replica_that_would_stop_writes() {
     }
 }
 
+/// Two replicas on four hosts. The last host has joined with pins, of which a third replica breaks some.
+fn with_pins() -> Fleet {
+    let mut fleet = Fleet { reports_use: true, ..Fleet::server(&[1], &[1]) };
+    fleet.run("osd pool set p pg_autoscale_mode off");
+    fleet.run("protection set disk");
+    fleet.add_host("b", &[1, 1], 100 * GIB);
+    fleet.add_host("c", &[1, 1], 50 * GIB);
+    (0..SETTLING_SECONDS).for_each(|_| fleet.tick());
+    fleet.add_host("d", &[1, 1], 100 * GIB);
+    assert_eq!(fleet.layout("p"), "2 1 replicated_rule");
+    fleet
+}
+
+#[test]
+fn a_replica_must_fit_without_the_pins_that_it_breaks() {
+    let mut fleet = with_pins();
+    fleet.capacities[1] = GIB;
+    assert_eq!(fleet.after_two_steps(), "2 1 replicated_rule");
+    fleet.assert_detail("POOL_LOW_REDUNDANCY", "osd.1 would hold 1 GiB of its 1 GiB");
+}
+
+#[test]
+fn a_dry_run_counts_the_data_that_broken_pins_release() {
+    let mut fleet = with_pins();
+    let replicas = |fleet: &Fleet, osd| fleet.held(OsdId(osd)) / (2 * GIB / u64::from(PGS));
+    let mut predicted: Vec<u64> = (0..7).map(|osd| replicas(&fleet, osd)).collect();
+    for row in fleet.json("osd pool set p size 3 --dry-run")["osds"].as_array().unwrap() {
+        let count = &mut predicted[usize::try_from(row["osd"].as_u64().unwrap()).unwrap()];
+        *count = *count + row["arriving"]["copies"].as_u64().unwrap() - row["leaving"]["copies"].as_u64().unwrap();
+    }
+    fleet.run("osd pool set p size 3");
+    assert!(fleet.json("log last 20").to_string().contains("removed the upmaps"));
+    assert_eq!((0..7).map(|osd| replicas(&fleet, osd)).collect::<Vec<_>>(), predicted);
+}
+
 #[test]
 fn a_replica_that_more_than_halves_the_usable_space_needs_a_goal() {
     let mut fleet = Fleet::server(&[1], &[1]);
