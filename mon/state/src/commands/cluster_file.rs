@@ -142,6 +142,8 @@ pub(super) fn apply(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
     };
 
     let moved = hosts::plan(view, draft, &wanted, &mut report)?;
+    // The goal is judged without the pins that the moves break.
+    pins::plan_broken_upmaps(draft, &before)?;
     goal::plan(view, draft, wanted.goal.as_deref(), &mut report)?;
     let pools = pools::plan(view, draft, &wanted.pools, &mut report)?;
     hosts::check_parents(draft.map(), &moved, &mut report);
@@ -151,7 +153,7 @@ pub(super) fn apply(view: &View<'_>, draft: &mut Draft, arguments: &Arguments) -
         choose_tries::plan(draft)?;
         let arriving = hosts::arriving(&before, draft.map(), &moved);
         pins::keep_placement(draft, &before, &arriving)?;
-        pins::plan_broken_upmaps(draft)?;
+        pins::plan_broken_upmaps(draft, &before)?;
         let changes = draft.changes_since(&checkpoint);
         let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
         if !outages.is_empty() {

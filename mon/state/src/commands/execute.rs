@@ -46,10 +46,7 @@ pub(crate) fn execute(
     }
     let (checkpoint, before) = (draft.checkpoint(), draft.map().clone());
     let answer = change(view, draft, arguments)?;
-    // A round can hold many commands of the balancer, and none of them needs this pass over all upmaps.
-    if !pins::has_same_inputs(&before, draft.map()) {
-        pins::plan_broken_upmaps(draft)?;
-    }
+    pins::plan_broken_upmaps(draft, &before)?;
     let changes = draft.changes_since(&checkpoint);
     let outages = availability::outages(&before, draft.map(), changes, view.settings.pool_default_size())?;
     if is_dry_run {

@@ -144,7 +144,8 @@ impl<'a> Round<'a> {
         if behind.is_none() {
             self.run_services();
             self.run_service("pins", |_, draft| crate::planning::pins::plan_new_osds(draft));
-            self.run_service("upmaps", |_, draft| crate::planning::pins::plan_broken_upmaps(draft));
+            let base = self.map;
+            self.run_service("upmaps", |_, draft| crate::planning::pins::plan_broken_upmaps(draft, base));
             history::plan_forget(self.input.state, &self.memory, &mut self.draft);
             time::plan_record(now, &self.memory, &mut self.draft);
         }

@@ -164,7 +164,7 @@ fn drain(
     let checkpoint = draft.checkpoint();
     let weight_before_out = before.osds.get(&osd).map(|state| state.weight);
     draft.change(Change::OsdWeight { osd, weight: Weight::ZERO, weight_before_out })?;
-    pins::plan_broken_upmaps(draft)?;
+    pins::plan_broken_upmaps(draft, &before)?;
     let obstacle = placement_obstacle(view, &before, draft, osd, is_trial)?;
     if obstacle.is_some() {
         draft.roll_back(checkpoint);

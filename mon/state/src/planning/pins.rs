@@ -134,7 +134,7 @@ fn remove_upmaps(draft: &mut Draft, pg: PgId) -> Result<()> {
 }
 
 /// Whether CRUSH gives every PG the same OSDs in both maps.
-pub(crate) fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
+fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
     let weight = |(id, osd): (&OsdId, &OsdState)| (*id, osd.weight);
     let pool = |pool: &Arc<Pool>| (pool.id, [pool.size, pool.crush_rule, pool.pgp_num]);
     (Arc::ptr_eq(&old.crush, &new.crush) || old.crush == new.crush)
@@ -142,16 +142,17 @@ pub(crate) fn has_same_inputs(old: &ClusterMap, new: &ClusterMap) -> bool {
         && old.pools.values().map(pool).eq(new.pools.values().map(pool))
 }
 
-/// Removes the upmaps that the draft turns against their pool's rule. An upmap that the operator set against it stays.
+/// Removes the upmaps that obey their pool's rule in `before`, and no longer do in the draft. An upmap that the
+/// operator set against the rule stays.
 ///
-/// Each round ends with this step. Code that predicts where a draft puts the data must take it first, because a PG that
-/// loses its upmap moves to other OSDs.
-pub(crate) fn plan_broken_upmaps(draft: &mut Draft) -> Result<()> {
-    let old = Arc::clone(draft.base());
-    if (old.pg_upmap.is_empty() && old.pg_upmap_items.is_empty()) || has_same_inputs(&old, draft.map()) {
+/// Each round ends with this step. Code that predicts where its change puts the data must take it first, because a PG
+/// that loses its upmap moves to other OSDs. Such code passes the map from just before its own change:
+/// [`plan_new_osds`] still needs the pins that a first boot has broken earlier in the round.
+pub(crate) fn plan_broken_upmaps(draft: &mut Draft, before: &ClusterMap) -> Result<()> {
+    if (before.pg_upmap.is_empty() && before.pg_upmap_items.is_empty()) || has_same_inputs(before, draft.map()) {
         return Ok(());
     }
-    let new = preview(draft.map())?;
+    let (old, new) = (preview(before)?, preview(draft.map())?);
     let (mut old_placer, mut new_placer, mut spreads) = (old.placer(), new.placer(), BTreeMap::new());
     let mut broken: Vec<PgId> = new.pg_upmap.keys().chain(new.pg_upmap_items.keys()).copied().collect();
     broken.sort_unstable();

@@ -65,7 +65,7 @@ pub(crate) struct Step {
 /// Adds the next change of sizes, rules or weights to the draft. The caller must discard it after an error.
 pub(crate) fn plan(view: &View<'_>, draft: &mut Draft, request: Request<'_>) -> Result<Step> {
     let is_outdated = [PROTECTION_KEY, REDUCED_SIZE_KEY].iter().any(|key| draft.planned_keys().contains_key(*key));
-    let (mut step, is_command) = (Step::default(), !matches!(request, Request::Round(_)));
+    let mut step = Step::default();
     match request {
         Request::Round(planner) if draft.is_empty() => planner.take_due_step(view, draft)?,
         Request::Round(_) => first_osds::fit_pools(view, draft)?,
@@ -74,10 +74,6 @@ pub(crate) fn plan(view: &View<'_>, draft: &mut Draft, request: Request<'_>) -> 
         Request::Grow { size } => step.growth = Some(replicas::grow(view, draft, size)?),
         Request::Shrink { size } => step.reduction = reduction::shrink(view, draft, size)?,
         Request::Drain(osds) => step.reduction = reduction::drain(view, draft, osds)?,
-    }
-    if is_command {
-        // The reply describes the draft, so the pins that a new rule forbids must be gone before the round ends.
-        pins::plan_broken_upmaps(draft)?;
     }
     Ok(step)
 }
@@ -138,9 +134,9 @@ impl Projection {
         Ok(projection)
     }
 
-    /// Removes the pins that the draft breaks, and projects the result.
-    fn of_draft(view: &View<'_>, draft: &mut Draft) -> Result<Self> {
-        pins::plan_broken_upmaps(draft)?;
+    /// Removes the pins that the changes since `before` break, and projects the result.
+    fn of_draft(view: &View<'_>, draft: &mut Draft, before: &ClusterMap) -> Result<Self> {
+        pins::plan_broken_upmaps(draft, before)?;
         Self::of(view, draft.map())
     }
 

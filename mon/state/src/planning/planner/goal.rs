@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     model::draft::Draft,
-    planning::{choose_tries, protection::Record, shared_devices, topology::hardware, view::View},
+    planning::{choose_tries, pins, protection::Record, shared_devices, topology::hardware, view::View},
 };
 
 /// Without `stated`, the goal follows the hardware. Returns the lines that describe the changes.
@@ -32,7 +32,7 @@ pub(super) fn set_goal(
         (record.goal == Goal::Disk && hardware.has_shared_disk) || !shared_devices::groups(view)?.is_empty();
     let may_share_hosts = record.declines_hosts() && !needs_hosts;
 
-    let checkpoint = draft.checkpoint();
+    let (checkpoint, former_map) = (draft.checkpoint(), draft.map().clone());
     let mut lines =
         vec![format!("protection goal: {}{}", record.goal, if record.stated { "" } else { " (automatic)" })];
     let mut target = None;
@@ -44,6 +44,8 @@ pub(super) fn set_goal(
     erasure::release_others(draft, target, may_share_hosts)?;
     lines.extend(place_replicas(view, draft, &mut record, may_share_hosts)?);
     choose_tries::plan(draft)?;
+    // The review and the reply describe the draft, so the pins that a new rule forbids must already be gone.
+    pins::plan_broken_upmaps(draft, &former_map)?;
     lines.extend(erasure::review_move(view, draft.map(), target)?);
     let is_unchanged = draft.changes_since(&checkpoint).is_empty();
     record.reached = before.reached && is_unchanged && (before.goal, before.stated) == (record.goal, record.stated);

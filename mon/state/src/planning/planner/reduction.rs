@@ -103,6 +103,6 @@ pub(super) fn drain(view: &View<'_>, draft: &mut Draft, drained: &[OsdId]) -> Re
     }
     draft.change(Change::Crush(Arc::new(crush)))?;
     choose_tries::plan(draft)?;
-    check_room(view, &Projection::of_draft(view, draft)?.receivers(&Projection::of(view, &before)?), true)?;
+    check_room(view, &Projection::of_draft(view, draft, &before)?.receivers(&Projection::of(view, &before)?), true)?;
     Ok(Some(reduction))
 }

@@ -112,7 +112,7 @@ fn raise(view: &View<'_>, draft: &mut Draft, pools: Vec<Pool>, size: u32, lacks_
         pools::resize(view, draft, pool, size)?;
     }
     choose_tries::plan(draft)?;
-    let receivers = Projection::of_draft(view, draft)?.receivers(&Projection::of(view, &before)?);
+    let receivers = Projection::of_draft(view, draft, &before)?.receivers(&Projection::of(view, &before)?);
     shared_devices::check_changes(view, draft, &checkpoint)?;
     let outages = availability::outages(&before, draft.map(), draft.changes_since(&checkpoint), size)?;
     if !outages.is_empty() {

@@ -133,7 +133,7 @@ fn reweight(view: &View<'_>, draft: &mut Draft, osd: OsdId, deserved: u32, is_ne
         let checkpoint = draft.checkpoint();
         let weight_before_out = (weight == Weight::ZERO).then_some(Weight::ONE);
         draft.change(Change::OsdWeight { osd, weight, weight_before_out })?;
-        let after = Projection::of_draft(view, draft)?;
+        let after = Projection::of_draft(view, draft, view.map)?;
         let all_fit = after.receivers(&before).into_iter().all(|(other, bytes)| holds(other, bytes, nearfull));
         if after.copies >= before.copies && has_room(&after) && all_fit {
             return Ok(Some(weight.0));

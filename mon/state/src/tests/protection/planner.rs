@@ -126,6 +126,32 @@ fn a_dry_run_counts_the_data_that_broken_pins_release() {
 }
 
 #[test]
+fn a_command_in_the_round_of_a_first_boot_moves_no_data_between_the_old_osds() {
+    for line in ["osd crush add-bucket spare rack", "protection shrink 2"] {
+        let mut fleet = with_pins();
+        fleet.run("osd pool create many 128");
+        fleet.add_host("e", &[1, 1], 100 * GIB);
+        let before = Arc::clone(fleet.rig.states[0].map().unwrap());
+
+        // The two later requests wait for the entry of the first, and so share a round.
+        let [first, last] = ["config-key set first 1", line].map(|line| fleet.rig.command_request(line));
+        fleet.rig.held = true;
+        fleet.rig.send(admin(), ControlRequest::Command(first));
+        fleet.rig.send(EntityName::osd(OsdId(9)), boot(9, "e", 1, 9, 200 * GIB));
+        let token = fleet.rig.send(admin(), ControlRequest::Command(last));
+        fleet.rig.agree();
+        assert!(matches!(fleet.rig.answer(token), Some(ControlReply::Answer(_))), "{line}");
+
+        let after = fleet.rig.states[0].map().unwrap();
+        assert!(after.is_up(OsdId(9)));
+        for pg in before.pgs() {
+            let (old, new) = (before.place(pg), after.place(pg));
+            assert!(new.up_osds().all(|osd| osd == OsdId(9) || old.up.contains(&Some(osd))), "{line}: {pg}");
+        }
+    }
+}
+
+#[test]
 fn a_replica_that_more_than_halves_the_usable_space_needs_a_goal() {
     let mut fleet = Fleet::server(&[1], &[1]);
     fleet.add_host("b", &[1], 49 * GIB);
