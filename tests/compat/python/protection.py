@@ -197,7 +197,10 @@ def check_suspend_and_chown(bucket):
     session = connect("s3", connect("sts", key).get_session_token()["Credentials"])
     ika("user", "suspend", "leaver")
     refused("UserSuspended", session.list_buckets)
+    # The gateway has cached the permanent key, and learns of each change within a few seconds.
+    until(lambda: error_of(leaver.list_buckets) == "UserSuspended")
     ika("user", "enable", "leaver")
+    until(lambda: error_of(leaver.list_buckets) is None)
     ika("bucket", "chown", bucket, "nobody", status=1)
     ika("bucket", "chown", bucket, "tester")
     assert read(bucket, "private") + read(bucket, "shared") == b"12"
