@@ -97,7 +97,7 @@ fn with_pins() -> Fleet {
     fleet.run("protection set disk");
     fleet.add_host("b", &[1, 1], 100 * GIB);
     fleet.add_host("c", &[1, 1], 50 * GIB);
-    (0..SETTLING_SECONDS).for_each(|_| fleet.tick());
+    fleet.settle();
     fleet.add_host("d", &[1, 1], 100 * GIB);
     assert_eq!(fleet.layout("p"), "2 1 replicated_rule");
     fleet
